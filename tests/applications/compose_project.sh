@@ -117,7 +117,7 @@ back_up_and_restore() {
   mkdir "$work/stick"
   echo sesame > "$work/password"
   "${place[@]}" "$coracle" volume backup data --namespace home --repository "$work/stick" --password-file "$work/password" \
-    --image test.local/restic:1
+    --image test.local/restic:1 --same-disk
   write_mark mark-mistake
   sql 'DROP TABLE marks'
 

@@ -79,6 +79,8 @@ found_cluster "$node"
 for claim in "${claims[@]}"; do
   volume restore "$claim" --size 64Mi > /dev/null
   digests "$(files "$node" "$claim")" | diff "$work/$claim" - || fail "$claim has other files"
-  volume backup "$claim" > /dev/null
+  consent=()
+  [[ $claim = s3-* ]] || consent=(--same-disk)
+  volume backup "$claim" "${consent[@]}" > /dev/null
   echo "ok: $claim of ${releases[${claim#*-} - 1]}"
 done

@@ -241,7 +241,7 @@ fn the_advice_about_backups_works() {
         std::fs::write(path("password"), password).unwrap();
         let command = command.replace("PLACE", &path(place));
         let command = command.replace("FILE", &path("password"));
-        coracle(&format!("{command} --image {RESTIC} --keep-last 1"))
+        coracle(&format!("{command} --image {RESTIC}"))
     };
 
     coracle(&format!("image import {}", path("image"))).must();
@@ -249,8 +249,29 @@ fn the_advice_about_backups_works() {
     holds("fresh");
     shell("echo precious > /v/db").must();
     let schedule = "volume backup notes --repository PLACE --password-file FILE";
-    set_schedule(schedule, "first", "sesame").must();
+    let on_this_disk = format!("{schedule} --same-disk");
+
+    // The stick is not mounted.
+    set_schedule(schedule, "first", "sesame").must_fail_with("Confirm with --same-disk");
+    assert!(!Path::new(&path("first/default")).exists());
+    set_schedule(&format!("{on_this_disk} --keep-last 1"), "first", "sesame").must();
     set_schedule(schedule, "first", "typo").must_fail_with("the schedule was not changed");
+
+    // Like a schedule of 0.4.0, it goes on without the consent, but its backups do not count.
+    coracle("volume backup notes --same-disk=false")
+        .must_fail_with("is stored, but does not count");
+    let changed = coracle(&advised(
+        "BackupOnSameDisk",
+        "volume backup notes --same-disk",
+    ))
+    .must();
+    assert!(
+        changed
+            .stdout
+            .starts_with("same-disk: false -> true\nCronJob"),
+        "{}",
+        changed.stdout
+    );
 
     // The directory is lost, and the volume keeps its name.
     let directory = node.value("default", "pv", "{.items[0].spec.hostPath.path}");
@@ -258,6 +279,7 @@ fn the_advice_about_backups_works() {
     coracle("delete pod notes-0").must();
     holds("fresh");
     coracle("volume backup notes").must_fail_with("made of another volume");
+    coracle("volume restore --all").must_fail_with("may be newer than the backup");
     coracle(&advised("BackupWaits", "volume restore notes --replace")).must();
     holds("precious");
     coracle("volume backup notes").must();
@@ -289,13 +311,14 @@ fn the_advice_about_backups_works() {
     let rot = "for pack in $(find \"$0\" -size +90k -type f); do chmod +w $pack; echo rot | dd of=$pack bs=1 seek=999 conv=notrunc; done";
     run(Command::new("sh").args(["-c", rot, &path("first")])).must();
     coracle("volume backup notes").must_fail_with("The repository is damaged");
-    set_schedule(&advised("BackupDamaged", schedule), "second", "sesame").must();
+    advised("BackupDamaged", schedule);
+    set_schedule(&on_this_disk, "second", "sesame").must();
     assert!(is_quiet());
 
     // A new stick looks like one that is not mounted.
     std::fs::rename(path("second"), path("unmounted")).unwrap();
-    let said = set_schedule(schedule, "second", "sesame").must().stderr;
-    assert!(said.contains("earlier backups were not found"), "{said}");
+    set_schedule(schedule, "second", "sesame").must_fail_with("Confirm with --accept-volume");
+    set_schedule(&format!("{schedule} --accept-volume"), "second", "sesame").must();
 }
 
 fn a_claim_is_saved_restored_and_replicated() {
@@ -346,7 +369,7 @@ fn a_claim_is_saved_restored_and_replicated() {
     volume(
         node,
         &format!(
-            "backup data-db-0 {place} --keep-last=2 --keep-daily=0 --keep-weekly=0 --keep-monthly=0"
+            "backup data-db-0 {place} --same-disk --keep-last=2 --keep-daily=0 --keep-weekly=0 --keep-monthly=0"
         ),
     )
     .must();
@@ -456,4 +479,11 @@ fn a_claim_is_saved_restored_and_replicated() {
         ),
         "Retain Retain"
     );
+
+    // Only the backup knows the class, as in a new cluster.
+    volume(
+        node,
+        &format!("restore copy -n kube-public --of=default/data-db-0 --size=128Mi {place}"),
+    )
+    .must_say("of the class coracle-replicated");
 }

@@ -64,8 +64,16 @@ fn a_lost_claim_is_restored_and_replicated_without_its_command() {
     await_output(node, "echo saved > /v/rows; cat /v/rows", "saved");
     let repository = format!("--repository={}", path("saved"));
     let password = format!("--password-file={}", path("password"));
-    node.coracle(&["volume", "backup", "data", &repository, &password, &image])
-        .must();
+    node.coracle(&[
+        "volume",
+        "backup",
+        "data",
+        "--same-disk",
+        &repository,
+        &password,
+        &image,
+    ])
+    .must();
 
     // The board comes back empty under its old name.
     let directory = node.value("default", "pv", "{.items[0].spec.hostPath.path}");

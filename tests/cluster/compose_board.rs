@@ -78,15 +78,19 @@ impl Board {
 
     /// Sets the schedule, and makes the first backup.
     pub fn back_up(&self) -> CommandResult {
+        self.try_back_up().must()
+    }
+
+    pub fn try_back_up(&self) -> CommandResult {
         self.import_restic();
-        fs::create_dir(self.path("stick")).unwrap();
+        fs::create_dir_all(self.path("stick")).unwrap();
         fs::write(self.path("password"), "sesame").unwrap();
         let line = format!(
-            "volume backup data -n home --image {RESTIC} --repository {} --password-file {}",
+            "volume backup data -n home --same-disk --image {RESTIC} --repository {} --password-file {}",
             self.text("stick"),
             self.text("password")
         );
-        self.coracle(&line.split(' ').collect::<Vec<_>>()).must()
+        self.coracle(&line.split(' ').collect::<Vec<_>>())
     }
 
     pub fn compose(&self, line: &str) -> CommandResult {

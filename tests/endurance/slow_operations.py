@@ -61,7 +61,7 @@ class SlowOperations:
 
     def back_up_volume(self, _number: int) -> None:
         place = f"--repository {self._work}/repository --password-file {self._work}/password"
-        self.cluster.admin.coracle(f"volume backup {CLAIM} {place} --image {RESTIC_IMAGE}")
+        self.cluster.admin.coracle(f"volume backup {CLAIM} {place} --same-disk --image {RESTIC_IMAGE}")
 
     def release(self, number: int) -> None:
         """Each release replaces a Deployment's pod."""

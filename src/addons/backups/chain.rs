@@ -43,6 +43,8 @@ pub struct Backup {
     pub volume: Option<String>,
     pub cluster: Option<String>,
     pub settings: Option<String>,
+    /// The claim's StorageClass. Releases up to 0.4.0 do not record it.
+    pub class: Option<String>,
     /// A restored cluster of version 0.4.0 has made it before its confirmation.
     pub is_on_branch: bool,
     pub summary: Option<Summary>,
@@ -79,6 +81,7 @@ impl From<Snapshot> for Backup {
             volume: values("volume=").next_back(),
             cluster: values("cluster=").next_back(),
             settings: values("settings=").next_back(),
+            class: values("class=").next_back(),
             is_on_branch: has("branch-consistent") || has("branch-empty"),
             predecessors: values("after=").collect(),
             id: snapshot.id,
@@ -123,8 +126,8 @@ pub fn shorten(json: &str) -> Result<String, serde_json::Error> {
         let needs_settings = has_branches || number(snapshot) == highest;
         snapshot.id = snapshot.id.chars().take(SHORT_ID_CHARS).collect();
         snapshot.tags.get_or_insert_default().retain(|tag| {
-            (needs_settings || !tag.starts_with("settings="))
-                && (!is_numbered || !tag.starts_with("after="))
+            let is_setting = tag.starts_with("settings=") || tag.starts_with("class=");
+            (needs_settings || !is_setting) && (!is_numbered || !tag.starts_with("after="))
         });
     }
     serde_json::to_string(&snapshots)
@@ -186,6 +189,11 @@ impl Chain {
 
     pub fn newest_good(&self) -> Option<&Backup> {
         self.backups.iter().rfind(|backup| backup.is_good())
+    }
+
+    /// It has the claim's last settings and class, also in a shortened list.
+    pub fn newest_numbered(&self) -> Option<&Backup> {
+        self.backups.iter().rfind(|backup| backup.has_number)
     }
 
     pub fn next_number(&self) -> u64 {

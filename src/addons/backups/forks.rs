@@ -103,8 +103,10 @@ impl Source {
             "no-backup"
         } else if self.is_forked(chain) && has_files {
             "fork"
-        } else if !self.continues(chain) {
+        } else if !self.continues(chain) && has_files {
             "new-volume"
+        } else if !self.continues(chain) {
+            "lost-volume"
         } else if chain.newest().is_some_and(Backup::is_good) && !has_files {
             "empty-volume"
         } else {

@@ -199,6 +199,7 @@ fn a_fork_is_told_from_a_new_generation_and_a_new_volume() {
         ];
         let chain = chain(&backups, "");
         assert_eq!(source("c").verdict(&chain, true), expected, "{backups:?}");
+        assert_ne!(source("c").verdict(&chain, false), "new-volume");
         assert_eq!(
             source("c").permit(&chain, false).is_ok(),
             expected == "intact"

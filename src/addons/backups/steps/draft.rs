@@ -74,6 +74,7 @@ fn tags(source: &Source, chain: &Chain) -> String {
     );
     tags.extend(source.cluster.iter().map(|tag| format!("cluster={tag}")));
     tags.extend(variable("SETTINGS").map(|settings| format!("settings={settings}")));
+    tags.extend(variable("CLASS").map(|class| format!("class={class}")));
     tags.join(",")
 }
 

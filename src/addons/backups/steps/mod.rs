@@ -5,16 +5,18 @@ mod prune;
 mod save;
 
 use crate::chain::{self, Chain};
+use crate::disks::{self, Places};
 use crate::forks::{Authority, Origin, Refusal, Source};
 use crate::restic::{self, Errors, Finished};
 use crate::volume_files::has_files;
-use coracle_records::claim_backup::EXIT_DAMAGED;
+use coracle_records::claim_backup::{EXIT_DAMAGED, EXIT_LACKS_MOUNTS, EXIT_SAME_DISK};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
 const DATA: &str = "/data";
+const CACHE: &str = "/cache";
 const DRAFT_TAG: &str = "draft";
 const PROGRESS: &str = "/cache/progress.json";
 
@@ -34,6 +36,14 @@ enum StepError {
     Full,
     #[error("Some files cannot be read, so this backup does not count.")]
     Incomplete,
+    #[error(
+        "The backup is stored, but does not count, because {0} is on the same disk as the claim's data. Mount another disk or choose another --repository. To accept it, run `coracle volume backup CLAIM --same-disk`."
+    )]
+    SameDisk(String),
+    #[error(
+        "The backup is stored, but does not count, because it lacks the writable mounts {0}. List each in `x-coracle.host_paths` to leave it out, or in `claim_paths` and import its data. Then deploy the project again."
+    )]
+    LacksMounts(String),
     #[error("The backup could not be tagged.")]
     NotTagged,
     #[error("restic has not named its snapshot.")]
@@ -53,6 +63,8 @@ impl StepError {
         match self {
             StepError::Refused(refusal) => refusal.exit_code(),
             StepError::Damaged => EXIT_DAMAGED,
+            StepError::SameDisk(_) => EXIT_SAME_DISK,
+            StepError::LacksMounts(_) => EXIT_LACKS_MOUNTS,
             StepError::Locked => restic::EXIT_LOCKED,
             StepError::Incomplete => restic::EXIT_INCOMPLETE,
             StepError::Restic(code) => *code,
@@ -154,6 +166,41 @@ fn snapshot_of(pass: &Finished) -> Result<String, StepError> {
     id.ok_or(StepError::NoSnapshot)
 }
 
+fn is_on_same_disk() -> io::Result<bool> {
+    let Some(repository) = variable("RESTIC_REPOSITORY").filter(|path| path.starts_with('/'))
+    else {
+        return Ok(false);
+    };
+    let places = Places {
+        repository: Path::new(&repository),
+        data: Path::new(DATA),
+        node: Path::new(CACHE),
+    };
+    let mounts = coracle_host::mounts::read()?;
+    disks::are_shared(&places, &mounts, Path::new(disks::BLOCK_DEVICES))
+}
+
+/// Fails unless the backup protects all of the data. It comes last, because even such a backup is better than none.
+fn check_protection() -> Result<(), StepError> {
+    if variable("SAME_DISK").is_none() && is_on_same_disk()? {
+        return Err(StepError::SameDisk(
+            variable("DIRECTORY").unwrap_or_else(|| "the repository".to_owned()),
+        ));
+    }
+    variable("LEFT_OUT").map_or(Ok(()), |mounts| Err(StepError::LacksMounts(mounts)))
+}
+
+/// Says in its last line where the repository's directory is. It needs no repository.
+fn compare_disks() -> Result<(), StepError> {
+    let verdict = if is_on_same_disk()? {
+        "same-disk"
+    } else {
+        "other-disk"
+    };
+    println!("{verdict}");
+    Ok(())
+}
+
 /// Says in its last line whether the volume is the one that was backed up. It writes nothing.
 fn inspect() -> Result<(), StepError> {
     let verdict = source().verdict(&read_chain()?, has_files(Path::new(DATA))?);
@@ -177,7 +224,8 @@ pub fn main(arguments: &[String]) -> ExitCode {
     let result = match step {
         "draft" => draft::run(options),
         "save" => save::run(options),
-        "prune" => prune::run(options),
+        "prune" => prune::run(options).and_then(|()| check_protection()),
+        "compare-disks" => compare_disks(),
         "inspect" => inspect(),
         "list" => list(options),
         _ => Err(StepError::UnknownStep(step.to_owned())),

@@ -5,6 +5,7 @@ use coracle_object::storage::INSPECTS_VOLUME;
 use coracle_records::claim_backup::{
     EXIT_NO_SPACE, FINAL_EXIT_CODES, PAUSE_SECONDS, PAUSING_CONTAINER, schedule_name,
 };
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde_json::{Value, json};
 
 const COMMON: &str = include_str!("scripts/common.sh");
@@ -13,9 +14,16 @@ const DRAFT: [&str; 3] = [REPOSITORY, "open_repository", r#"run_step draft "$@""
 const SAVE: [&str; 1] = [r#"run_step save "$@""#];
 const PRUNE: [&str; 1] = [r#"run_step prune "$@""#];
 const INSPECT: [&str; 3] = [REPOSITORY, "open_repository", "run_step inspect"];
+const COMPARE_DISKS: [&str; 1] = ["run_step compare-disks"];
 // These need no binary, so they also run on nodes of earlier releases.
 const CREATE: [&str; 3] = [REPOSITORY, "MAY_CREATE=yes", "open_repository"];
 const LIST: [&str; 2] = [REPOSITORY, include_str!("scripts/list.sh")];
+/// restic's exit code 10 means that there is no repository.
+const PROBE: [&str; 3] = [
+    "trap '[ $? != 10 ] || { echo missing; exit 0; }' EXIT",
+    REPOSITORY,
+    include_str!("scripts/list.sh"),
+];
 const RESTORE: [&str; 2] = [REPOSITORY, include_str!("scripts/restore.sh")];
 /// A backup's containers: where each is in the Job's `spec`, and its script.
 const STEPS: [(&str, &[&str]); 3] = [
@@ -40,8 +48,9 @@ restic forget --quiet --retry-lock 10m --tag consistent --prune "$@"
 restic snapshots --compact --latest 1"#,
 ];
 
-/// Those of the failure policy that earlier releases wrote.
-const FORMER_EXIT_CODES: [i32; 3] = [20, 21, 22];
+/// Those of the failure policies that earlier releases wrote.
+const FORMER_EXIT_CODES: [&[i32]; 2] = [&[20, 21, 22], &[20, 21, 22, 23, 24]];
+const REPOSITORY_VOLUME: &str = "repository";
 
 /// A scheduled backup that hangs fails before the next day's.
 const DEADLINE_SECONDS: u32 = 23 * 3600;
@@ -59,7 +68,7 @@ impl Repository {
     pub fn of_job(job_spec: &Value) -> Repository {
         let pod = job_spec.field(["template", "spec"]);
         let mut volumes = list(pod, "/volumes").iter();
-        let directory = volumes.find(|volume| text(volume, "/name") == "repository");
+        let directory = volumes.find(|volume| text(volume, "/name") == REPOSITORY_VOLUME);
 
         Repository {
             image: text(pod, "/containers/0/image").to_owned(),
@@ -102,7 +111,63 @@ impl Repository {
 
     /// The `spec` of a Job that prints restic's list of snapshots, as one line of JSON.
     pub fn list_job(&self, secret: &str) -> Value {
-        let mut spec = self.job(vec![self.container("list", &LIST, &[], secret)], None);
+        self.reading_job(self.container("list", &LIST, &[], secret), None)
+    }
+
+    /// Like [`Self::list_job`], but it prints the line `missing` if there is no repository.
+    pub fn probe_job(&self, secret: &str) -> Value {
+        self.reading_job(self.container("list", &PROBE, &[], secret), None)
+    }
+
+    /// The `spec` of a Job that prints `same-disk` or `other-disk`, for the directory and the claim's data.
+    pub fn disk_job(&self, secret: &str, claim: &PersistentVolumeClaim) -> Value {
+        let name = claim.metadata.name.as_deref().unwrap_or_default();
+        let container = self.container("compare", &COMPARE_DISKS, &[], secret);
+        let mut spec = self.reading_job(container, Some(claim_volume("data", name, true)));
+        super::binds::mount(&mut spec, claim);
+        spec
+    }
+
+    /// Makes a stored Job use this repository, and keeps what a person has added to it.
+    pub fn apply(&self, job_spec: &mut Value) {
+        let old = Repository::of_job(job_spec);
+        let with = |items: &[Value], added: Option<Value>| -> Vec<Value> {
+            let others = items
+                .iter()
+                .filter(|item| text(item, "/name") != REPOSITORY_VOLUME);
+            others.cloned().chain(added).collect()
+        };
+        let has_moved = old.directory != self.directory;
+
+        for (step, _) in STEPS {
+            let Some(container) = job_spec.pointer_mut(step) else {
+                continue;
+            };
+            if old.image != self.image {
+                container.set("image", self.image.as_str());
+            }
+            if has_moved {
+                let mount = self.volume().as_ref().map(volume_mount);
+                let mounts = with(list(container, "/volumeMounts"), mount);
+                container.set("volumeMounts", mounts);
+            }
+        }
+        if has_moved {
+            let volumes = with(list(job_spec, "/template/spec/volumes"), self.volume());
+            job_spec.set(["template", "spec", "volumes"], volumes);
+            remove_variable(job_spec, "DIRECTORY");
+            self.name_place(job_spec);
+        }
+    }
+
+    /// It must exist: otherwise a disk that is not mounted would fill the card.
+    fn volume(&self) -> Option<Value> {
+        let path = self.directory.as_ref()?;
+        Some(json!({"name": REPOSITORY_VOLUME, "hostPath": {"path": path, "type": "Directory"}}))
+    }
+
+    fn reading_job(&self, container: Value, claim: Option<Value>) -> Value {
+        let mut spec = self.job(vec![container], claim);
         spec.set(["template", "metadata", "annotations", INSPECTS_VOLUME], "");
         tolerate_cordon(spec)
     }
@@ -125,10 +190,7 @@ impl Repository {
 
     fn job(&self, containers: Vec<Value>, claim: Option<Value>) -> Value {
         let mut volumes = vec![json!({"name": "cache", "emptyDir": {}})];
-        // It must exist: otherwise a disk that is not mounted would fill the card.
-        volumes.extend(self.directory.iter().map(
-            |path| json!({"name": "repository", "hostPath": {"path": path, "type": "Directory"}}),
-        ));
+        volumes.extend(self.volume());
         volumes.extend(claim);
         let mut spec = job_spec(containers, &volumes);
         self.name_place(&mut spec);
@@ -185,6 +247,14 @@ fn script(parts: &[&str]) -> String {
 
 /// Gives the `spec` of a backup's Job this release's scripts, unless a person has edited one of them.
 pub(super) fn update_scripts(job_spec: &mut Value) {
+    let policy = job_spec.field("podFailurePolicy");
+    let is_former = FORMER_EXIT_CODES
+        .iter()
+        .any(|codes| *policy == failure_policy(codes));
+    if policy.is_null() || is_former {
+        job_spec.set("podFailurePolicy", failure_policy(&FINAL_EXIT_CODES));
+    }
+
     let is_ours = STEPS.iter().all(|(step, _)| {
         let script = text(job_spec, &format!("{step}/command/2"));
         script.starts_with(FIRST_LINE) || UNMARKED_SCRIPTS.contains(&script)
@@ -199,11 +269,6 @@ pub(super) fn update_scripts(job_spec: &mut Value) {
         }
     }
     Repository::of_job(job_spec).name_place(job_spec);
-
-    let policy = job_spec.field("podFailurePolicy");
-    if policy.is_null() || *policy == failure_policy(&FORMER_EXIT_CODES) {
-        job_spec.set("podFailurePolicy", failure_policy(&FINAL_EXIT_CODES));
-    }
 }
 
 /// Sets a variable in all containers of a Job.
@@ -258,13 +323,14 @@ pub fn claim_volume(name: &str, claim: &str, is_read_only: bool) -> Value {
     json!({"name": name, "persistentVolumeClaim": {"claimName": claim, "readOnly": is_read_only}})
 }
 
+fn volume_mount(volume: &Value) -> Value {
+    let name = text(volume, "/name");
+    json!({"name": name, "mountPath": format!("/{name}")})
+}
+
 /// The `spec` of a Job that runs the containers one after the other, once. Each has every volume at `/NAME`.
 pub fn job_spec(mut containers: Vec<Value>, volumes: &[Value]) -> Value {
-    let mounts: Vec<Value> = volumes
-        .iter()
-        .map(|volume| text(volume, "/name"))
-        .map(|name| json!({"name": name, "mountPath": format!("/{name}")}))
-        .collect();
+    let mounts: Vec<Value> = volumes.iter().map(volume_mount).collect();
     for container in &mut containers {
         container.set("volumeMounts", mounts.clone());
     }

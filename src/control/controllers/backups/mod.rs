@@ -7,6 +7,7 @@
 //! scheduled time.
 
 mod binds;
+mod coverage;
 mod identity;
 mod jobs;
 mod schedule;
@@ -15,12 +16,14 @@ mod settings;
 mod tests;
 
 pub use binds::BIND_VOLUME_PREFIX;
+pub use coverage::lacking_mounts;
 pub use identity::{cluster_tag, lags_behind, lineage};
 pub use jobs::{
     Repository, claim_volume, container, inspection_job, job_spec, set_variable, variable,
 };
 pub use schedule::{
-    CLUSTER, LINEAGE, VOLUME, annotation, current_job_spec, nodes_with_data, runs_backup_steps,
+    CLUSTER, LEFT_OUT, LINEAGE, VOLUME, annotation, current_job_spec, nodes_with_data,
+    runs_backup_steps,
 };
 pub(crate) use schedule::{exit_code, revision};
 pub use settings::Settings;
@@ -34,9 +37,10 @@ use crate::storage::uses_claim;
 use coracle_client::recorder::Kind;
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::claim_backup::{
-    BACKUP_DAMAGED, BACKUP_OF, BACKUP_RESUMED, BACKUP_WAITS, EXIT_DAMAGED, PAUSING_CONTAINER, Wait,
-    schedule_name,
+    BACKUP_DAMAGED, BACKUP_LACKS, BACKUP_OF, BACKUP_ON_SAME_DISK, BACKUP_RESUMED, BACKUP_WAITS,
+    EXIT_DAMAGED, PAUSING_CONTAINER, Wait, schedule_name,
 };
+use coracle_records::compose;
 use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::Resource;
@@ -61,6 +65,7 @@ impl Controller for BackupSchedules {
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
         let of_claim = |(namespace, claim): Key| (namespace, schedule_name(&claim));
+        let of_project = |namespace: String| (namespace, schedule_name(compose::CLAIM));
         let all = || {
             state
                 .cron_jobs
@@ -73,6 +78,14 @@ impl Controller for BackupSchedules {
             Change::CronJob(diff) => diff.key().into_iter().collect(),
             Change::Job(diff) => diff.controllers(CronJob::KIND),
             Change::Claim(diff) => diff.key().map(of_claim).into_iter().collect(),
+            Change::Deployment(diff) => {
+                let project = diff.key().map(|(namespace, _)| namespace);
+                project.map(of_project).into_iter().collect()
+            }
+            Change::Namespace(diff) => {
+                let project = diff.key().map(|(_, name)| name);
+                project.map(of_project).into_iter().collect()
+            }
             Change::Volume(diff) => {
                 let claim = diff.latest().and_then(|volume| {
                     let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
@@ -168,9 +181,15 @@ fn update(cron_job: &CronJob, schedule: &Schedule<'_>, now: Timestamp) -> Option
         }
     }
 
-    let wait = schedule.wait().map(Wait::name);
-    if wait != annotation(&cron_job.metadata, BACKUP_WAITS) {
-        patch.set(["metadata", "annotations", BACKUP_WAITS], json!(wait));
+    let same_disk = schedule.directory_on_same_disk();
+    for (name, value) in [
+        (BACKUP_WAITS, schedule.wait().map(Wait::name)),
+        (BACKUP_LACKS, schedule.lacking_mounts.as_deref()),
+        (BACKUP_ON_SAME_DISK, same_disk.as_deref()),
+    ] {
+        if value != annotation(&cron_job.metadata, name) {
+            patch.set(["metadata", "annotations", name], json!(value));
+        }
     }
 
     // The annotation outlasts the Job: the next one reads another part, and may find nothing.

@@ -1,7 +1,7 @@
 //! A CronJob that backs up a claim: the template that it should have, and why it waits.
 
 use super::identity::Identity;
-use super::jobs::{remove_variable, set_variable, update_scripts, variable};
+use super::jobs::{Repository, remove_variable, set_variable, update_scripts, variable};
 use super::settings::Settings;
 use crate::cluster_state::{ClusterState, key};
 use crate::job::end_condition;
@@ -9,8 +9,10 @@ use crate::node::readiness;
 use coracle_object::json_fields::list;
 use coracle_records::claim_backup::{
     BACKUP_INHERITED_FROM, BACKUP_OF, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_FORKED,
-    EXIT_NEW_VOLUME, FILLED_VOLUME, NODE_FEATURE, PAUSING_CONTAINER, Wait, final_exit_code,
+    EXIT_LACKS_MOUNTS, EXIT_NEW_VOLUME, EXIT_SAME_DISK, EXIT_UNCONFIRMED, FILLED_VOLUME,
+    NODE_FEATURE, PAUSING_CONTAINER, Wait, final_exit_code,
 };
+use coracle_records::compose::PROJECT;
 use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
@@ -24,10 +26,13 @@ pub const VOLUME: &str = "VOLUME";
 pub const CLUSTER: &str = "CLUSTER";
 /// The variable that names the generations whose branches count.
 pub const LINEAGE: &str = "LINEAGE";
+/// The variable that names the writable mounts which a backup lacks.
+pub const LEFT_OUT: &str = "LEFT_OUT";
 pub const UNCONFIRMED: &str = "UNCONFIRMED";
 /// Version 0.4.0 has stored it in templates and Jobs.
 const MAY_BRANCH: &str = "MAY_BRANCH";
 const VOLUME_ORIGIN: &str = "VOLUME_ORIGIN";
+const CLASS: &str = "CLASS";
 const BACKED_UP: &str = "backed-up";
 const HOST_LABEL: &str = "kubernetes.io/hostname";
 
@@ -39,6 +44,8 @@ pub struct Schedule<'a> {
     /// `None`: it is missing, or is being deleted.
     pub claim: Option<&'a PersistentVolumeClaim>,
     pub volume: Option<&'a PersistentVolume>,
+    /// See [`super::lacking_mounts`].
+    pub lacking_mounts: Option<String>,
 }
 
 impl<'a> Schedule<'a> {
@@ -60,6 +67,7 @@ impl<'a> Schedule<'a> {
             cron_job,
             identity: Identity::of(state),
             claim_name,
+            lacking_mounts: claim.and_then(|claim| lacking_mounts(state, claim)),
             claim: claim.map(AsRef::as_ref),
             volume: volume.map(AsRef::as_ref),
         })
@@ -68,6 +76,10 @@ impl<'a> Schedule<'a> {
     /// The `spec` that the template should have. `None`: it has that one.
     pub fn newer_job_spec(&self) -> Option<Value> {
         let mut wanted = current_job_spec(self.cron_job, self.claim?, self.nodes_run_steps());
+        match &self.lacking_mounts {
+            Some(mounts) => set_variable(&mut wanted, LEFT_OUT, mounts),
+            None => remove_variable(&mut wanted, LEFT_OUT),
+        }
         if let Some(identity) = &self.identity {
             set_variable(&mut wanted, CLUSTER, &identity.tag);
             let unconfirmed = if identity.is_rehearsal { "yes" } else { "no" };
@@ -124,7 +136,7 @@ impl<'a> Schedule<'a> {
     pub fn missing_consent(&self) -> Option<Wait> {
         let identity = self.identity.as_ref()?;
         let is_proof = |job: &Job| {
-            has_succeeded(job)
+            has_saved(job)
                 && self.is_of_this_generation(job)
                 && variable_of(job, MAY_BRANCH) != Some("yes")
         };
@@ -133,8 +145,8 @@ impl<'a> Schedule<'a> {
         }
 
         let origin = annotation(&self.cron_job.metadata, BACKUP_INHERITED_FROM)?;
-        (!identity.is_same_cluster(origin) && last_success(self.cron_job).is_none())
-            .then_some(Wait::Inherited)
+        let has_run = last_success(self.cron_job).is_some() || self.jobs().any(has_saved);
+        (!identity.is_same_cluster(origin) && !has_run).then_some(Wait::Inherited)
     }
 
     pub fn has_volume(&self) -> bool {
@@ -159,10 +171,12 @@ impl<'a> Schedule<'a> {
             return Some(wait);
         }
 
-        let ended = self
-            .jobs()
-            .filter(|job| end_condition(job).is_some() && self.is_current(job));
-        match ended.max_by_key(|job| revision(job)).and_then(exit_code) {
+        let is_rehearsal = self
+            .identity
+            .as_ref()
+            .is_some_and(|identity| identity.is_rehearsal);
+        match self.last_exit_code() {
+            Some(EXIT_UNCONFIRMED) if is_rehearsal => Some(Wait::Unconfirmed),
             Some(EXIT_NEW_VOLUME) => Some(Wait::NewVolume),
             Some(EXIT_EMPTY_VOLUME) => Some(Wait::EmptyVolume),
             Some(EXIT_FORKED) => Some(Wait::Forked),
@@ -171,11 +185,26 @@ impl<'a> Schedule<'a> {
         }
     }
 
+    fn last_exit_code(&self) -> Option<i32> {
+        let ended = self
+            .jobs()
+            .filter(|job| end_condition(job).is_some() && self.is_current(job));
+        ended.max_by_key(|job| revision(job)).and_then(exit_code)
+    }
+
+    /// Only a Job can tell on which disk the repository is.
+    pub fn directory_on_same_disk(&self) -> Option<String> {
+        if self.last_exit_code() != Some(EXIT_SAME_DISK) {
+            return None;
+        }
+        Repository::of_job(&json!(self.cron_job.spec.job_template.spec)).directory
+    }
+
     /// Whether the last backup was made of another volume. Dates decide only if its Job is gone or names none.
     fn is_new(&self, volume: &PersistentVolume) -> bool {
         let last = self
             .jobs()
-            .filter(|job| has_succeeded(job))
+            .filter(|job| has_saved(job))
             .max_by_key(|job| revision(job));
         match last.and_then(|job| variable_of(job, VOLUME)) {
             Some(name) => volume.metadata.name.as_deref() != Some(name),
@@ -183,6 +212,22 @@ impl<'a> Schedule<'a> {
                 .is_some_and(|success| created(&volume.metadata) > Some(success)),
         }
     }
+}
+
+fn lacking_mounts(state: &ClusterState, claim: &PersistentVolumeClaim) -> Option<String> {
+    // Decoding Deployments takes time, and only a project needs it.
+    claim.metadata.labels.as_ref()?.get(PROJECT)?;
+
+    let (name, _) = key(&claim.metadata);
+    let packed = state.deployments.in_namespace(&name);
+    let deployments: Vec<Value> = packed
+        .filter_map(|deployment| Some(json!(deployment.unpack().ok()?)))
+        .collect();
+    let namespace = state.namespaces.get(&(String::new(), name.clone()));
+    let namespace = namespace.map(|namespace| json!({"metadata": namespace.metadata}));
+
+    let mounts = super::lacking_mounts(&json!(claim), &namespace.unwrap_or_default(), &deployments);
+    (!mounts.is_empty()).then_some(mounts)
 }
 
 pub fn runs_backup_steps(node: &Node) -> bool {
@@ -212,6 +257,14 @@ pub fn current_job_spec(
         .join(" ");
     set_variable(&mut spec, "RETENTION", &retention);
     set_variable(&mut spec, "SETTINGS", &Settings::of(&json!(cron_job)).tag());
+    let class = claim
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.storage_class_name.as_deref());
+    match class.filter(|class| !class.is_empty()) {
+        Some(class) => set_variable(&mut spec, CLASS, class),
+        None => remove_variable(&mut spec, CLASS),
+    }
     let Some(volume) = bound_volume(claim) else {
         return spec;
     };
@@ -265,8 +318,10 @@ pub fn revision(job: &Job) -> Option<u64> {
     job.metadata.resource_version.as_deref()?.parse().ok()
 }
 
-fn has_succeeded(job: &Job) -> bool {
+/// Whether the Job has stored a backup, even one that does not count as good.
+fn has_saved(job: &Job) -> bool {
     end_condition(job).is_some_and(|end| end.type_ == "Complete")
+        || matches!(exit_code(job), Some(EXIT_SAME_DISK | EXIT_LACKS_MOUNTS))
 }
 
 fn variable_of<'a>(job: &'a Job, name: &str) -> Option<&'a str> {

@@ -256,6 +256,24 @@ fn a_restored_schedule_runs_only_in_its_own_cluster() {
 }
 
 #[test]
+fn a_backup_on_the_same_disk_is_reported_and_goes_on() {
+    let mut site = Site::new();
+    let on_card = Repository {
+        image: "restic".to_owned(),
+        directory: Some("/media/stick".to_owned()),
+    };
+    on_card.apply(site.template());
+    site.replace_claim(None);
+    site.settle();
+    site.add_job(Some(26));
+    site.settle();
+
+    assert_eq!(site.annotation(BACKUP_ON_SAME_DISK), "/media/stick");
+    assert_eq!(site.annotation(BACKUP_WAITS), "");
+    assert!(site.starts_a_job());
+}
+
+#[test]
 fn damage_is_remembered_after_its_job_is_gone() {
     let mut site = Site::new();
     site.add_job(Some(EXIT_DAMAGED));

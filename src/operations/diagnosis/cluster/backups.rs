@@ -1,4 +1,4 @@
-//! Schedules of backups that wait, are overdue, or have found damage. Pure.
+//! Schedules of backups that wait, are overdue, protect too little, or have found damage. Pure.
 
 use super::objects::{is_ignored, name_of};
 use super::{Code, Problem, Severity};
@@ -8,8 +8,8 @@ use coracle_object::cron::{Cron, local_time_zone};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, text};
 use coracle_object::time::{age, unix_seconds};
 use coracle_records::claim_backup::{
-    BACKUP_DAMAGED, BACKUP_OF, BACKUP_RESUMED, BACKUP_WAITS, FINAL_EXIT_CODES, Wait,
-    final_exit_code,
+    BACKUP_DAMAGED, BACKUP_LACKS, BACKUP_OF, BACKUP_ON_SAME_DISK, BACKUP_RESUMED, BACKUP_WAITS,
+    FINAL_EXIT_CODES, Wait, final_exit_code,
 };
 use coracle_records::generation::CONFIRM_COMMAND;
 use serde_json::Value;
@@ -66,12 +66,19 @@ pub fn backup_problems(schedule: &Value, jobs: &[Value], now: i64) -> Vec<Proble
 
     let facts = Facts::of(schedule, jobs, now);
     let wait = annotation(schedule, BACKUP_WAITS).and_then(Wait::parse);
+    let flaws = [
+        annotation(schedule, BACKUP_LACKS).map(|mounts| facts.incomplete(mounts)),
+        annotation(schedule, BACKUP_ON_SAME_DISK).map(|directory| facts.on_same_disk(directory)),
+    ];
     let progress = match wait {
         Some(wait) => Some(facts.waiting(wait)),
+        // They explain why no good backup is made.
+        None if flaws.iter().any(Option::is_some) => None,
         None => facts.is_overdue().then(|| facts.overdue()),
     };
     let damage = annotation(schedule, BACKUP_DAMAGED).map(|job| facts.damaged(job));
-    progress.into_iter().chain(damage).collect()
+    let problems = [progress, damage].into_iter().chain(flaws);
+    problems.flatten().collect()
 }
 
 /// Gives the failed Job of a schedule the words and the remedy of a backup.
@@ -259,6 +266,30 @@ impl<'a> Facts<'a> {
         self.problem(Code::BackupOverdue, Severity::Act, cause)
     }
 
+    fn incomplete(&self, mounts: &str) -> Problem {
+        let claim = self.claim;
+        let cause = Cause::new(format!("the backups of claim {claim} lack {mounts}"))
+            .because("the project can write there, but that data is outside its claim")
+            .mend("list each path in `x-coracle.host_paths` to leave it out, or in `claim_paths` and import its data; deploy the project again, and make a backup")
+            .command(self.command(&format!("volume backup {claim}")));
+        self.problem(Code::BackupIncomplete, Severity::Act, cause)
+    }
+
+    fn on_same_disk(&self, directory: &str) -> Problem {
+        let claim = self.claim;
+        let cause = Cause::new(format!(
+            "the backups of claim {claim} would be lost with its disk"
+        ))
+        .because(format!(
+            "{directory} is on the same disk as the claim's data"
+        ))
+        .mend("choose a place on another disk, which must be mounted")
+        .command(self.command(&format!("volume backup {claim} --repository PLACE")))
+        .mend("or accept it, if you copy the repository elsewhere yourself")
+        .command(self.command(&format!("volume backup {claim} --same-disk")));
+        self.problem(Code::BackupOnSameDisk, Severity::Act, cause)
+    }
+
     fn damaged(&self, job: &str) -> Problem {
         let claim = self.claim;
         let again = format!("volume backup {claim} --repository PLACE --password-file FILE");
@@ -332,6 +363,8 @@ mod tests {
             (5, "unconfirmed", "", "BackupWaits Watch"),
             (29, "unconfirmed", "", "BackupWaits Act"),
             (5, "", "damaged", "BackupDamaged Act"),
+            (5, "", BACKUP_LACKS, "BackupIncomplete Act"),
+            (29, "", BACKUP_ON_SAME_DISK, "BackupOnSameDisk Act"),
         ];
         for (hour, wait, state, expected) in table {
             let times = if state == "never" {
@@ -341,7 +374,7 @@ mod tests {
             };
             let damaged = (state == "damaged").then_some("job");
             let schedule = json!({
-                "metadata": {"uid": "1", "annotations": {BACKUP_OF: "c", BACKUP_WAITS: wait, BACKUP_DAMAGED: damaged}},
+                "metadata": {"uid": "1", "annotations": {BACKUP_OF: "c", BACKUP_WAITS: wait, BACKUP_DAMAGED: damaged, state: "/srv"}},
                 "spec": {"schedule": times, "timeZone": "UTC", "suspend": state == "suspended"},
                 "status": {"lastSuccessfulTime": "1970-01-01T03:05:00Z"},
             });

@@ -143,6 +143,17 @@ pub async fn print_coverage(deployed: &Deployed, claim: &Value) -> Result<(), an
     Ok(())
 }
 
+/// The writable mounts that a backup lacks without the owner's consent. It is empty if there are none.
+pub async fn lacking_mounts(deployed: &Deployed, claim: &Value) -> Result<String, anyhow::Error> {
+    let namespace = deployed.namespace.as_ref().unwrap_or(&Value::Null);
+    let deployments = deployed.list(job::DEPLOYMENT).await?;
+    Ok(coracle_controllers::backups::lacking_mounts(
+        claim,
+        namespace,
+        &deployments,
+    ))
+}
+
 /// The project that has this claim, if any.
 pub async fn project_of(
     objects: Objects<'_>,

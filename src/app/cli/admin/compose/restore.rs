@@ -71,6 +71,32 @@ async fn is_on_board(
     Ok(nodes::this_board(&nodes, data_dir).is_some_and(|here| here == node || is_gone))
 }
 
+/// The direct binds whose present files a restore of this claim would replace. Away from the board, any writable one may have some.
+pub async fn binds_with_files(
+    objects: Objects<'_>,
+    claim: &str,
+    data_dir: &Path,
+) -> Result<Vec<String>, anyhow::Error> {
+    let claim = objects.find(job::CLAIM, claim).await?.unwrap_or_default();
+    let Some(deployed) = project_of(objects, &claim).await? else {
+        return Ok(Vec::new());
+    };
+    let record = recorded(deployed.namespace.as_ref().unwrap_or(&Value::Null))?;
+    let can_look = is_on_board(&deployed, &record.node, data_dir).await?;
+
+    let mut sources = Vec::new();
+    for bind in record.binds.iter().filter(|bind| !bind.is_read_only) {
+        let source = &bind.source;
+        if !can_look
+            || export::has_data(Path::new(source))
+                .with_context(|| format!("cannot read {source}"))?
+        {
+            sources.push(source.clone());
+        }
+    }
+    Ok(sources)
+}
+
 /// A project that is stopped for the restore of its direct binds.
 pub struct Restore {
     deployed: Deployed,

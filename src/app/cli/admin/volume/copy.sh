@@ -59,4 +59,6 @@ else
   echo "The image lacks busybox's tools, so sparse files take their full size."
   cp -a /old/. /data/
 fi
+# Busybox's cp leaves out extended attributes and ACLs. The node mounts its binary for them.
+[ ! -x /.coracle ] || /.coracle volume-helper copy-attributes /old /data
 sync -f /data

@@ -31,7 +31,7 @@ pub struct NewClaim {
     /// The size of the new volume, such as 5Gi. Without it: that of the claim.
     #[arg(long)]
     size: Option<String>,
-    /// The StorageClass of the new volume.
+    /// The StorageClass of the new volume. Without it, a restore takes that of the claim, or else that of its backups.
     #[arg(long)]
     class: Option<String>,
 }
@@ -62,6 +62,8 @@ impl ReplicateArgs {
 pub struct Order<'a> {
     pub claim: &'a str,
     pub new: &'a NewClaim,
+    /// The class of the claim that was backed up, if it is known.
+    pub former_class: Option<&'a str>,
     /// The `spec` of the Job. It fills the claim [`temporary_name`], and its Secret has that name too.
     pub job: Value,
     /// `None`: the Job reads the old volume.
@@ -110,13 +112,20 @@ pub async fn replicate(objects: Objects<'_>, args: ReplicateArgs) -> Result<(), 
         claim_volume("old", claim, true),
         claim_volume("data", &temporary_name(claim), false),
     ];
+    let mut job = job_spec(vec![container("copy", &args.image, COPY, &[])], &volumes);
+    // The node then mounts its binary.
+    job.set(
+        ["template", "metadata", "annotations", NEW_VOLUME_FOR],
+        claim.as_str(),
+    );
     let order = Order {
         claim,
         new: &NewClaim {
             class: Some(class.to_owned()),
             size: args.new.size.clone(),
         },
-        job: job_spec(vec![container("copy", &args.image, COPY, &[])], &volumes),
+        former_class: None,
+        job,
         repository: None,
         nodes: Vec::new(),
         content: String::new(),
@@ -178,12 +187,10 @@ pub async fn start(objects: Objects<'_>, order: &Order<'_>) -> Result<Start, any
             .cloned(),
     );
     let temporary = temporary_claim(order, old.as_ref())?;
-    let job = job(objects, order, old.as_ref(), &temporary).await?;
     if old.is_none() && order.new.class.is_none() {
-        eprintln!(
-            "The new claim gets the default class. For a replicated one, use --class {CLASS}."
-        );
+        check_former_class(objects, order.former_class).await?;
     }
+    let job = job(objects, order, old.as_ref(), &temporary).await?;
 
     operations.create(&request).await?;
     let prepared = prepare(objects, order, &temporary, &job).await;
@@ -196,6 +203,28 @@ pub async fn start(objects: Objects<'_>, order: &Order<'_>) -> Result<Start, any
     };
     operations.update(&Request { job_uid, ..request }).await?;
     Ok(Start::Running)
+}
+
+async fn check_former_class(
+    objects: Objects<'_>,
+    class: Option<&str>,
+) -> Result<(), anyhow::Error> {
+    let Some(class) = class else {
+        eprintln!(
+            "These backups do not record their claim's class, so the new claim gets the default one. For a replicated one, use --class {CLASS}."
+        );
+        return Ok(());
+    };
+
+    let can_provision = match objects.0.client.get::<StorageClass>(None, class).await {
+        Err(error) if error.is_not_found() => false,
+        found => found?.provisioner != "kubernetes.io/no-provisioner",
+    };
+    ensure!(
+        can_provision,
+        "the backups come from a claim of the class {class}, which makes no volumes in this cluster; choose one with --class"
+    );
+    Ok(())
 }
 
 /// Creates what the Job needs, and returns its uid.
@@ -250,12 +279,15 @@ fn temporary_claim(order: &Order<'_>, old: Option<&Value>) -> Result<Value, anyh
         );
     }
 
+    let former_class = order.former_class.filter(|_| old.is_none());
     let old = old.unwrap_or(&Value::Null).field("spec");
     let old_size = old.field(["resources", "requests", "storage"]).as_str();
     let size = order.new.size.as_deref().or(old_size);
     let size = size.context("a new claim needs --size")?;
     let class = order.new.class.as_deref();
-    let class = class.or(old.field("storageClassName").as_str());
+    let class = class
+        .or(old.field("storageClassName").as_str())
+        .or(former_class);
     let modes = old.get("accessModes").cloned();
 
     Ok(json!({"metadata": metadata(claim), "spec": {

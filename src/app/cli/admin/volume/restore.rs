@@ -6,7 +6,9 @@ use super::progress::{Operations, Outcome, watch};
 use super::replace::{NewClaim, Order, Start, await_end, start};
 use super::schedule::{self, JOB_SPEC};
 use super::search::{self, Extent, Found, ReadyNodes};
-use crate::admin::compose::restore::Restore;
+use crate::admin::compose::backups::recorded;
+use crate::admin::compose::restore::{Restore, binds_with_files};
+use crate::admin::confirm;
 use anyhow::{Context, bail, ensure};
 use coracle_backups::chain::{Chain, Summary};
 use coracle_backups::forks;
@@ -19,6 +21,7 @@ use coracle_kubectl::connect::Session;
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_records::claim_backup::{BACKUP_OF, object_name, schedule_name};
+use coracle_records::compose_binds::DIRECT_BINDS;
 use coracle_records::replacement::{Phase, temporary_name};
 use futures::StreamExt;
 use serde_json::{Value, json};
@@ -37,8 +40,8 @@ pub struct RestoreArgs {
     #[arg(required_unless_present = "all")]
     claim: Option<String>,
     /// Restore each claim that has a schedule of backups and has lost its data: in all namespaces, or in that of -n. With
-    /// --replace, also the intact ones.
-    #[arg(long, conflicts_with_all = ["claim", "repository", "of", "snapshot", "size"])]
+    /// --replace, also the intact ones, and those whose node is only switched off.
+    #[arg(long, conflicts_with_all = ["claim", "repository", "password_file", "ca_file", "proxy", "image", "of", "snapshot", "size"])]
     all: bool,
     #[command(flatten)]
     place: Place,
@@ -61,6 +64,8 @@ struct Origin {
     /// `None`: the backups cannot be listed, and the user has named one.
     found: Option<Found>,
     snapshot: String,
+    /// That of the claim that was backed up.
+    class: Option<String>,
     /// The claim has lost its schedule, and these are its own backups.
     resumes_schedule: bool,
 }
@@ -83,19 +88,33 @@ impl RestoreArgs {
         let old = objects.find(CLAIM, claim).await?.unwrap_or_default();
         let nodes = ReadyNodes::of(objects, &old).await?.all();
         let needs_search = resumes_schedule || repository.location.directory.is_some();
+        let named = Some(self.snapshot.as_str()).filter(|snapshot| *snapshot != LATEST);
         let found = match repository
             .search(objects, claim, &nodes, Extent::AllNodes)
             .await
         {
             Err(_) if !needs_search && self.snapshot != LATEST => None,
-            found => Some(found?),
+            found => Some(found?.choose(named)?),
         };
 
         let snapshot = match found.as_ref().filter(|_| self.snapshot == LATEST) {
             Some(found) => latest(objects, &found.chain, schedule.as_ref()).await?,
             None => self.snapshot.clone(),
         };
+
+        let newest = found
+            .as_ref()
+            .and_then(|found| found.chain.newest_numbered());
+        let mut class = newest.and_then(|backup| backup.class.clone());
+        // Earlier releases have not recorded it.
+        let (namespace, name) = of.split_once('/').unwrap_or((&objects.0.namespace, of));
+        if class.is_none() && namespace == objects.0.namespace {
+            let original = objects.find(CLAIM, name).await?.unwrap_or_default();
+            let own = text(&original, "/spec/storageClassName");
+            class = (!own.is_empty()).then(|| own.to_owned());
+        }
         Ok(Origin {
+            class,
             repository,
             found,
             snapshot,
@@ -120,6 +139,7 @@ impl RestoreArgs {
         Order {
             claim,
             new: &self.new,
+            former_class: origin.class.as_deref(),
             job,
             repository: Some(&origin.repository),
             nodes: origin
@@ -200,12 +220,12 @@ async fn restore_claim(
     let started = start(objects, &args.order(claim, origin)).await?;
 
     // The schedule comes before the wait, in which this command may be cut off.
-    if let Some(found) = origin.found.as_ref().filter(|_| origin.resumes_schedule)
-        && let Err(error) = schedule::resume(objects, claim, &origin.repository, found).await
-    {
-        eprintln!("Warning: the schedule of backups was not restored: {error:#}");
-    }
+    let resumed = match origin.found.as_ref().filter(|_| origin.resumes_schedule) {
+        Some(found) => schedule::resume(objects, claim, &origin.repository, found).await,
+        None => Ok(()),
+    };
     await_end(objects, claim, started).await?;
+    resumed.context("the claim is restored, but its schedule of backups is not")?;
 
     let restored = objects.get(CLAIM, claim).await?;
     println!("{}", schedule::describe(objects, &restored).await?);
@@ -223,6 +243,8 @@ struct Scheduled {
 enum Verdict {
     Keep(&'static str),
     Restore(&'static str),
+    /// It is not the volume that was backed up, but has files.
+    Unknown,
     /// An earlier command has ordered its new volume.
     Attach,
 }
@@ -230,7 +252,11 @@ enum Verdict {
 /// What is left to do for a claim that was judged.
 enum Step {
     Skip(Start),
-    Restore(Box<Origin>),
+    Restore {
+        origin: Box<Origin>,
+        reason: &'static str,
+        has_files: bool,
+    },
 }
 
 async fn restore_all(
@@ -254,7 +280,16 @@ async fn restore_all(
     let mut kept = 0;
     let mut projects = Vec::new();
     for (one, mut step) in scheduled.iter().zip(steps) {
-        if matches!(step, Ok(Step::Restore(_) | Step::Skip(Start::Running))) {
+        if let Ok(Step::Restore {
+            reason, has_files, ..
+        }) = step
+        {
+            match one.ask_for_consent(args, has_files, data_dir).await {
+                Ok(()) => println!("{}: Restoring, because {reason}.", one.name()),
+                Err(error) => step = Err(error),
+            }
+        }
+        if matches!(step, Ok(Step::Restore { .. } | Step::Skip(Start::Running))) {
             match Restore::begin(one.objects(), &one.claim, data_dir).await {
                 Ok(project) => projects.extend(project.map(|project| (one, project))),
                 Err(error) => step = Err(error),
@@ -332,18 +367,54 @@ impl Scheduled {
     }
 
     async fn plan(&self, args: &RestoreArgs) -> Result<Step, anyhow::Error> {
-        match self.judge(args.replace).await? {
-            Verdict::Attach => Ok(Step::Skip(Start::Running)),
+        let (reason, has_files) = match self.judge(args.replace).await? {
+            Verdict::Attach => return Ok(Step::Skip(Start::Running)),
             Verdict::Keep(reason) => {
                 println!("{}: Left as it is, because {reason}.", self.name());
-                Ok(Step::Skip(Start::Done))
+                return Ok(Step::Skip(Start::Done));
             }
-            Verdict::Restore(reason) => {
-                println!("{}: Restoring, because {reason}.", self.name());
-                let origin = args.origin(self.objects(), &self.claim).await?;
-                Ok(Step::Restore(Box::new(origin)))
-            }
+            Verdict::Restore(reason) => (reason, false),
+            Verdict::Unknown => ("its volume is not the one that was backed up", true),
+        };
+        Ok(Step::Restore {
+            origin: Box::new(args.origin(self.objects(), &self.claim).await?),
+            reason,
+            has_files,
+        })
+    }
+
+    /// It restores this claim alone, whereas `--all --replace` would also replace the intact ones.
+    fn command(&self) -> String {
+        format!(
+            "`coracle volume restore {} -n {} --replace`",
+            self.claim, self.session.namespace
+        )
+    }
+
+    /// Files that are there may be newer than the backup.
+    async fn ask_for_consent(
+        &self,
+        args: &RestoreArgs,
+        has_files: bool,
+        data_dir: &Path,
+    ) -> Result<(), anyhow::Error> {
+        if args.replace {
+            return Ok(());
         }
+
+        let binds = binds_with_files(self.objects(), &self.claim, data_dir).await?;
+        let places = if !binds.is_empty() {
+            binds.join(", ")
+        } else if has_files {
+            "its present volume".to_owned()
+        } else {
+            return Ok(());
+        };
+        let warning = format!(
+            "Claim {} has lost the volume that was backed up, but the files in {places} may be newer than the backup that would replace them.",
+            self.name()
+        );
+        confirm::ask(&warning, &self.command())
     }
 
     async fn begin(
@@ -353,7 +424,9 @@ impl Scheduled {
     ) -> Result<Start, anyhow::Error> {
         match step? {
             Step::Skip(state) => Ok(state),
-            Step::Restore(origin) => start(self.objects(), &args.order(&self.claim, &origin)).await,
+            Step::Restore { origin, .. } => {
+                start(self.objects(), &args.order(&self.claim, &origin)).await
+            }
         }
     }
 
@@ -400,14 +473,16 @@ impl Scheduled {
         let verdict = tokio::select! {
             verdict = lost => verdict,
             verdict = tokio::time::timeout(INSPECTION_TIMEOUT, self.inspect(&name, &claim)) => {
-                verdict.context("no pod could read it").flatten()
+                verdict.context("no pod could read it").flatten().with_context(|| {
+                    format!("it is not known whether its data is intact; {} restores it anyway", self.command())
+                })
             }
         };
         self.objects().discard(JOB, &name).await?;
-        verdict.context("it is not known whether its data is intact; --replace restores it anyway")
+        verdict
     }
 
-    /// What the cluster's objects tell.
+    /// What the cluster's objects tell. Fails if the data may only be out of reach.
     async fn why_lost(&self, claim: &Value) -> Result<Option<&'static str>, anyhow::Error> {
         let volume = match text(claim, "/status/phase") {
             "Bound" => {
@@ -425,18 +500,43 @@ impl Scheduled {
         };
 
         let nodes = fetch(&self.session.client, "/api/v1/nodes", &[]).await?;
-        // A node that answers, but is not ready, still has its card.
-        let is_there = list(&nodes, "/items").iter().any(|node| {
-            holders
-                .iter()
-                .any(|name| name == text(node, "/metadata/name"))
-                && text(condition(node, "Ready"), "/status") != "Unknown"
-        });
-        Ok((!is_there).then_some("no node that answers has its data"))
+        match reach(&holders, list(&nodes, "/items")) {
+            Reach::Answers => Ok(None),
+            Reach::Removed => Ok(Some("the nodes with its data have left the cluster")),
+            Reach::Silent(names) => bail!(
+                "its data is on {names}, which may only be switched off. If that board is lost, remove it with \
+                 `coracle node remove NAME --destroy-volumes`, and repeat this command"
+            ),
+        }
     }
 
     /// Only a pod can tell whether a board with the old name has the old data.
     async fn inspect(&self, name: &str, claim: &Value) -> Result<Verdict, anyhow::Error> {
+        // The claim alone comes first, because a new card lacks the direct binds too.
+        let mut alone = claim.clone();
+        alone.set(["metadata", "annotations", DIRECT_BINDS], "{}");
+        let mut word = self.run_inspection(name, &alone).await?;
+        if word != "lost-volume" && !recorded(claim)?.binds.is_empty() {
+            word = self.run_inspection(name, claim).await?;
+        }
+
+        match word.as_str() {
+            "intact" => Ok(Verdict::Keep("its volume is intact")),
+            "fork" => Ok(Verdict::Keep(
+                "its volume is intact, but its backups have forked: the newest comes from another volume or cluster",
+            )),
+            "no-backup" => Ok(Verdict::Keep("it has no backup with files")),
+            "new-volume" => Ok(Verdict::Unknown),
+            "lost-volume" => Ok(Verdict::Restore(
+                "its volume is not the one that was backed up",
+            )),
+            "empty-volume" => Ok(Verdict::Restore("it has no files any more")),
+            other => bail!("job {name} says: {other}"),
+        }
+    }
+
+    /// Returns the Job's last line.
+    async fn run_inspection(&self, name: &str, claim: &Value) -> Result<String, anyhow::Error> {
         let backup = current_job_spec(
             &coracle_client::codecs::from_value(&self.cron_job)?,
             &coracle_client::codecs::from_value(claim)?,
@@ -451,18 +551,54 @@ impl Scheduled {
         objects.delete(JOB, name).await?;
         let job = json!({"metadata": {"name": name}, "spec": spec});
         let output = search::finish(objects, &objects.create(JOB, &job).await?).await?;
+        Ok(output.lines().last().unwrap_or_default().to_owned())
+    }
+}
 
-        match output.lines().last().unwrap_or_default() {
-            "intact" => Ok(Verdict::Keep("its volume is intact")),
-            "fork" => Ok(Verdict::Keep(
-                "its volume is intact, but its backups have forked: the newest comes from another volume or cluster",
-            )),
-            "no-backup" => Ok(Verdict::Keep("it has no backup with files")),
-            "new-volume" => Ok(Verdict::Restore(
-                "its volume is not the one that was backed up",
-            )),
-            "empty-volume" => Ok(Verdict::Restore("it has no files any more")),
-            _ => bail!("job {name} says: {}", output.trim()),
+/// What the nodes say about a volume whose data is on the `holders`.
+#[derive(Debug, PartialEq, Eq)]
+enum Reach {
+    /// A node that answers, but is not ready, still has its card.
+    Answers,
+    /// These are still members, and may only be switched off.
+    Silent(String),
+    Removed,
+}
+
+fn reach(holders: &[String], nodes: &[Value]) -> Reach {
+    let mut silent = Vec::new();
+    for node in nodes {
+        let name = text(node, "/metadata/name");
+        if holders.iter().any(|holder| holder == name) {
+            if text(condition(node, "Ready"), "/status") != "Unknown" {
+                return Reach::Answers;
+            }
+            silent.push(name);
+        }
+    }
+    if silent.is_empty() {
+        return Reach::Removed;
+    }
+    Reach::Silent(silent.join(" and "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_removal_of_its_nodes_gives_a_volume_up() {
+        let nodes = [("on", "True"), ("unwell", "False"), ("off", "Unknown")].map(|(name, status)| {
+            json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": status}]}})
+        });
+        for (holders, expected) in [
+            ("off on", Reach::Answers),
+            ("unwell", Reach::Answers),
+            ("off gone", Reach::Silent("off".to_owned())),
+            ("gone", Reach::Removed),
+        ] {
+            let holders: Vec<String> = holders.split(' ').map(str::to_owned).collect();
+            assert_eq!(reach(&holders, &nodes), expected);
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Creates and reads the CronJob that backs up a claim, and its Secret.
 
-use super::backup::{Repository, default_settings};
+use super::backup::{Repository, recorded_settings};
 use super::job::{CRON_JOB, JOB, Objects, POLL, SECRET};
-use super::search::{Extent, Found, Miss, ReadyNodes, one_of};
-use anyhow::{Context, bail, ensure};
+use super::search::{Found, one_of};
+use anyhow::{Context, ensure};
 use coracle_controllers::backups::{self, Settings, VOLUME, variable};
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_records::claim_backup::{
-    BACKUP_INHERITED_FROM, BACKUP_OF, BACKUP_WAITS, Wait, object_name, schedule_name,
+    BACKUP_DAMAGED, BACKUP_INHERITED_FROM, BACKUP_OF, BACKUP_WAITS, Wait, schedule_name,
 };
 use coracle_records::generation;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 pub const JOB_SPEC: [&str; 3] = ["spec", "jobTemplate", "spec"];
+pub const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED_NODES: [&str; 8] = [
     "spec",
     "jobTemplate",
@@ -24,7 +25,7 @@ const PREFERRED_NODES: [&str; 8] = [
     "spec",
     "affinity",
     "nodeAffinity",
-    "preferredDuringSchedulingIgnoredDuringExecution",
+    PREFERRED,
 ];
 /// A leader of release 0.1.0 never updates a schedule.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -108,25 +109,52 @@ pub async fn lineage(objects: Objects<'_>, claim: &str) -> Result<String, anyhow
     Ok(known.unwrap_or_default().to_owned())
 }
 
-/// Changes nothing unless the repository opens: the schedule's Secret may be the only record of the right password.
-pub async fn set(
+/// What a command changes in a schedule, besides its repository.
+pub struct Change {
+    pub settings: Settings,
+    /// The node on which the repository's directory was opened.
+    pub node: Option<String>,
+    pub is_another_repository: bool,
+    /// The owner has named the repository, so a restored schedule no longer waits for another cluster.
+    pub takes_over: bool,
+}
+
+impl Change {
+    /// Keeps what a person has added to the CronJob.
+    fn apply(&self, cron_job: &mut Value, repository: &Repository) {
+        self.settings.apply(cron_job);
+        repository.location.apply(cron_job.field_mut(JOB_SPEC));
+        match &self.node {
+            Some(node) => cron_job.set(PREFERRED_NODES, preference(std::slice::from_ref(node))),
+            None if self.is_another_repository && !cron_job.field(PREFERRED_NODES).is_null() => {
+                cron_job.set(PREFERRED_NODES, Value::Null);
+            }
+            None => {}
+        }
+
+        if let Some(annotations) = cron_job
+            .field_mut(["metadata", "annotations"])
+            .as_object_mut()
+        {
+            if self.is_another_repository {
+                annotations.remove(BACKUP_DAMAGED);
+            }
+            if self.takes_over {
+                annotations.remove(BACKUP_INHERITED_FROM);
+            }
+        }
+    }
+}
+
+/// Creates or changes the CronJob and its Secret. Returns the CronJob.
+pub async fn change(
     objects: Objects<'_>,
     claim: &str,
-    settings: &Settings,
     repository: &Repository,
-    nodes: &ReadyNodes,
-) -> Result<(), anyhow::Error> {
-    ensure!(
-        nodes.outdated.is_empty() || nodes.is_cluster_outdated,
-        "the schedule was not changed, because {} cannot run this release's backups; upgrade first, or use that release's command",
-        nodes.outdated.join(" and ")
-    );
-    let old = find_own(objects, claim).await?;
-    let opened = open_or_create(objects, claim, repository, nodes, old.as_ref()).await;
-    let preferred = opened.context("the schedule was not changed")?;
-
-    // Running Jobs would mix two repositories, and failed ones tell of the earlier settings.
-    if let Some(old) = old {
+    change: &Change,
+) -> Result<Value, anyhow::Error> {
+    // Running Jobs would mix two repositories or apply the earlier retention, and failed ones tell of the earlier settings.
+    if let Some(old) = find_own(objects, claim).await? {
         for job in objects.list(JOB, "").await? {
             if text(&job, "/metadata/ownerReferences/0/uid") == text(&old, "/metadata/uid")
                 && text(condition(&job, "Complete"), "/status") != "True"
@@ -136,67 +164,19 @@ pub async fn set(
         }
     }
 
-    store(
-        objects,
-        settings.cron_job(claim, &repository.location),
-        repository,
-        &preferred,
-    )
-    .await?;
-    println!(
-        "CronJob {} makes backups at \"{}\". One is made now.",
-        schedule_name(claim),
-        settings.schedule
-    );
-    Ok(())
-}
-
-/// Returns the node with the repository, if that is a directory.
-async fn open_or_create(
-    objects: Objects<'_>,
-    claim: &str,
-    repository: &Repository,
-    nodes: &ReadyNodes,
-    old: Option<&Value>,
-) -> Result<Vec<String>, anyhow::Error> {
-    let name = object_name("open-backups", claim);
-    let spec = repository.location.create_job(&name);
-    let directory = &repository.location.directory;
-    if directory.is_none() || nodes.all().is_empty() {
-        repository.run(objects, &name, &spec, None).await?;
-        return Ok(Vec::new());
-    }
-
-    // After the claim has moved, a second repository would grow unnoticed in an empty mount point. If the search fails, the
-    // next Job meets the same error or creates the repository.
-    let is_known = old.is_some_and(|old| {
-        backups::Repository::of_job(old.field(JOB_SPEC)).directory == *directory
-    });
-    if is_known
-        && let Ok(found) = repository
-            .search(objects, claim, &nodes.all(), Extent::FirstNode)
-            .await
-    {
-        return Ok(found.nodes);
-    }
-
-    // The backup runs on the claim's first node, so that one must have the directory.
-    let mut misses = Vec::new();
-    for node in nodes.with_data.get(..1).unwrap_or(&nodes.others) {
-        match repository.run(objects, &name, &spec, Some(node)).await {
-            Ok(_) => {
-                if let Some(directory) = directory.as_ref().filter(|_| is_known) {
-                    eprintln!(
-                        "Warning: the earlier backups were not found in {directory} on {node}, so a new repository begins there. \
-                         If its disk is not mounted, they go to the disk below: mount it, and repeat this command."
-                    );
-                }
-                return Ok(vec![node.clone()]);
-            }
-            Err(error) => misses.push(error.downcast::<Miss>()?.to_string()),
+    let stored = loop {
+        let old = find_own(objects, claim).await?;
+        let mut cron_job =
+            old.unwrap_or_else(|| change.settings.cron_job(claim, &repository.location));
+        change.apply(&mut cron_job, repository);
+        match objects.put(CRON_JOB, &cron_job).await {
+            // The leader writes to it too.
+            Err(error) if error.is_conflict() => tokio::time::sleep(POLL).await,
+            stored => break stored?,
         }
-    }
-    bail!("{}", misses.join("\n"))
+    };
+    repository.store(objects, &stored).await?;
+    Ok(stored)
 }
 
 /// Brings back the schedule that has made a restored claim's backups.
@@ -211,19 +191,25 @@ pub async fn resume(
     }
 
     let backups = found.chain.backups();
-    let numbered = backups.iter().rfind(|backup| backup.has_number);
-    let settings = numbered.and_then(|backup| Settings::from_tag(backup.settings.as_ref()?));
-    let settings = settings.unwrap_or_else(|| {
+    let settings = recorded_settings(&found.chain).unwrap_or_else(|| {
         eprintln!(
             "These backups do not record their schedule and retention, so the defaults apply."
         );
-        default_settings()
+        Settings::default()
     });
+    let settings = Settings {
+        allows_same_disk: settings.allows_same_disk && repository.location.directory.is_some(),
+        ..settings
+    };
     let mut cron_job = settings.cron_job(claim, &repository.location);
     let origin = backups.last().and_then(|backup| backup.cluster.as_deref());
     let origin = origin.unwrap_or("unknown");
     cron_job.set(["metadata", "annotations", BACKUP_INHERITED_FROM], origin);
-    store(objects, cron_job, repository, &found.nodes).await
+    if !found.nodes.is_empty() {
+        cron_job.set(PREFERRED_NODES, preference(&found.nodes));
+    }
+    let stored = objects.put(CRON_JOB, &cron_job).await?;
+    repository.store(objects, &stored).await
 }
 
 /// Says whether a restored claim is backed up from now on.
@@ -276,12 +262,12 @@ pub async fn prefer_node(
     Ok(true)
 }
 
-fn preference(nodes: &[String]) -> Value {
+pub fn preference(nodes: &[String]) -> Value {
     json!([{"weight": 100, "preference": {"matchExpressions": [one_of(nodes)]}}])
 }
 
 /// Returns the claim's CronJob. Fails if its name or that of its Secret is taken.
-async fn find_own(objects: Objects<'_>, claim: &str) -> Result<Option<Value>, anyhow::Error> {
+pub async fn find_own(objects: Objects<'_>, claim: &str) -> Result<Option<Value>, anyhow::Error> {
     let name = schedule_name(claim);
     let cron_job = objects.find(CRON_JOB, &name).await?;
     let secret = objects.find(SECRET, &name).await?;
@@ -295,17 +281,4 @@ async fn find_own(objects: Objects<'_>, claim: &str) -> Result<Option<Value>, an
         "a CronJob or a Secret named {name} serves something else"
     );
     Ok(cron_job)
-}
-
-async fn store(
-    objects: Objects<'_>,
-    mut cron_job: Value,
-    repository: &Repository,
-    nodes: &[String],
-) -> Result<(), anyhow::Error> {
-    if !nodes.is_empty() {
-        cron_job.set(PREFERRED_NODES, preference(nodes));
-    }
-    let stored = objects.put(CRON_JOB, &cron_job).await?;
-    repository.store(objects, &stored).await
 }

@@ -33,6 +33,11 @@ pub enum Miss {
     Silent(String),
 }
 
+/// A Job cannot mount a direct bind of a Compose project, and would wait for ever. It has the node's message.
+#[derive(Debug, thiserror::Error)]
+#[error("a direct bind is missing; is its disk mounted? {0}")]
+pub struct MissingBind(String);
+
 /// Finds restic's list among its warnings.
 fn read_chain(output: &str, lineage: &str) -> Result<Chain, anyhow::Error> {
     let mut lines = output.lines().rev();
@@ -51,6 +56,44 @@ pub struct Found {
     pub chain: Chain,
     /// The nodes that see these backups. It is empty if the node does not matter.
     pub nodes: Vec<String>,
+    /// Other nodes have these different repositories in the same directory.
+    rivals: Vec<Found>,
+}
+
+impl Found {
+    fn on(nodes: Vec<String>, chain: Chain) -> Found {
+        Found {
+            chain,
+            nodes,
+            rivals: Vec::new(),
+        }
+    }
+
+    /// The repository with this backup. Without one, there must be only one repository, because either may have the newer data.
+    pub fn choose(mut self, snapshot: Option<&str>) -> Result<Found, anyhow::Error> {
+        if self.rivals.is_empty() {
+            return Ok(self);
+        }
+        let mut all = std::mem::take(&mut self.rivals);
+        all.insert(0, self);
+
+        let newest = all.iter().filter_map(|found| {
+            let backup = found.chain.newest_good()?;
+            Some(format!(
+                "{} of {:.0} on {}",
+                backup.short_id(),
+                backup.time,
+                found.nodes.join(", ")
+            ))
+        });
+        let newest = newest.collect::<Vec<_>>().join("; ");
+        let chosen = all
+            .into_iter()
+            .find(|found| snapshot.is_some_and(|id| found.chain.find(id).is_some()));
+        chosen.with_context(|| {
+            format!("the nodes have different repositories in that directory, so choose a backup with --snapshot; their newest are {newest}")
+        })
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,18 +117,10 @@ impl Repository {
         let parse = |output: String| {
             read_chain(&output, &lineage).with_context(|| format!("job {name} says: {output:.300}"))
         };
-        let Some(directory) = self
-            .location
-            .directory
-            .as_ref()
-            .filter(|_| !nodes.is_empty())
-        else {
+        if self.location.directory.is_none() || nodes.is_empty() {
             let chain = parse(self.run(objects, &name, &spec, None).await?)?;
-            return Ok(Found {
-                chain,
-                nodes: Vec::new(),
-            });
-        };
+            return Ok(Found::on(Vec::new(), chain));
+        }
 
         let mut best: Option<Found> = None;
         let mut failures = Vec::new();
@@ -105,15 +140,12 @@ impl Repository {
                     best.nodes.push(node.clone());
                 }
                 Some(best) if best.chain.newest().is_some() => {
-                    eprintln!(
-                        "Warning: {directory} on {node} has another repository of this claim, which is not used."
-                    );
+                    if chain.newest_good().is_some() {
+                        best.rivals.push(Found::on(vec![node.clone()], chain));
+                    }
                 }
                 _ => {
-                    best = Some(Found {
-                        chain,
-                        nodes: vec![node.clone()],
-                    });
+                    best = Some(Found::on(vec![node.clone()], chain));
                 }
             }
             if has_backups && extent == Extent::FirstNode {
@@ -133,7 +165,29 @@ impl Repository {
         Ok(found)
     }
 
-    /// Runs a Job that needs no claim, and returns its output. Its Secret has its name.
+    /// Reads the backups on one node. `None`: that place can be reached, but has no repository of this claim.
+    pub async fn probe(
+        &self,
+        objects: Objects<'_>,
+        claim: &str,
+        node: Option<&str>,
+    ) -> Result<Option<Chain>, anyhow::Error> {
+        let name = object_name("open-backups", claim);
+        let output = self
+            .run(objects, &name, &self.location.probe_job(&name), node)
+            .await?;
+        if output.lines().any(|line| line == "missing") {
+            return Ok(None);
+        }
+
+        let lineage = super::schedule::lineage(objects, claim).await?;
+        let chain = read_chain(&output, &lineage);
+        chain
+            .map(Some)
+            .with_context(|| format!("job {name} says: {output:.300}"))
+    }
+
+    /// Runs a Job, and returns its output. Its Secret has its name.
     pub async fn run(
         &self,
         objects: Objects<'_>,
@@ -166,6 +220,13 @@ impl Repository {
 
 /// Waits for a Job that opens a repository. The error is a [`Miss`] if another node may do better.
 pub async fn finish(objects: Objects<'_>, job: &Value) -> Result<String, anyhow::Error> {
+    tokio::select! {
+        output = Box::pin(finish_unless_missed(objects, job)) => output,
+        message = await_missing_bind(objects, job) => Err(MissingBind(message?).into()),
+    }
+}
+
+async fn finish_unless_missed(objects: Objects<'_>, job: &Value) -> Result<String, anyhow::Error> {
     let spec = job.get("spec").unwrap_or(&Value::Null);
     let Some(directory) = coracle_controllers::backups::Repository::of_job(spec).directory else {
         return objects.finish(job).await;
@@ -239,8 +300,8 @@ async fn find_miss(
     Ok(is_missing.then_some(Miss::NoDirectory { node, directory }))
 }
 
-/// Returns the node's message when a backup cannot mount a direct bind of a Compose project. Its pod would wait for ever.
-pub async fn await_missing_bind(objects: Objects<'_>, job: &Value) -> Result<String, ClientError> {
+/// Returns the node's message for a [`MissingBind`].
+async fn await_missing_bind(objects: Objects<'_>, job: &Value) -> Result<String, ClientError> {
     let volumes = list(job, "/spec/template/spec/volumes");
     if !volumes
         .iter()
@@ -355,5 +416,32 @@ impl ReadyNodes {
             with_data,
             others,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_person_chooses_between_two_repositories() {
+        let choose = |snapshot| {
+            let [mut card, stick] = [("card", "aa"), ("stick", "bb")].map(|(node, id)| {
+                let list =
+                    json!([{"id": id, "time": "2030-01-01T03:00:00Z", "tags": ["consistent"]}]);
+                Found::on(
+                    vec![node.to_owned()],
+                    Chain::parse(&list.to_string(), "").unwrap(),
+                )
+            });
+            card.rivals.push(stick);
+            card.choose(snapshot).map(|found| found.nodes)
+        };
+        assert_eq!(choose(Some("bb")).unwrap(), ["stick"]);
+        let refusal = choose(None).unwrap_err().to_string();
+        assert!(
+            refusal.ends_with("on card; bb of 2030-01-01T03:00:00Z on stick"),
+            "{refusal}"
+        );
     }
 }
