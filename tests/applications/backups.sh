@@ -48,7 +48,7 @@ eventually 100 is_past_due
 
 # "A whole site on new boards"
 export KUBECONFIG=$work/4/data/admin.kubeconfig
-"$coracle" snapshot restore "$work"/stick/* --data-dir "$work/4/data" > /dev/null
+"$coracle" snapshot restore "$work"/stick/* --confirm --data-dir "$work/4/data" > /dev/null
 start_node 4
 for node in 1 2; do "$coracle" node remove "node$node" --destroy-volumes --data-dir "$work/4/data"; done
 start_node 5 --join "$NET.4" --role agent --token "$(token agent)"
@@ -57,7 +57,6 @@ for node in 4 5; do eventually 60 "$coracle" image import "$image/image.tar" --n
 for kind in sqlite postgres; do await_rows "$kind"; done
 
 # Backups go on with the new volumes, and a second command finds nothing to do.
-"$coracle" snapshot confirm --data-dir "$work/4/data"
 for kind in sqlite postgres; do "$coracle" volume backup "data-$kind-0" > /dev/null; done
 "$coracle" volume restore --all | grep -x '0 restored, 2 left as they are, 0 failed.'
 "$coracle" status || true

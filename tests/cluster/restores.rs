@@ -53,8 +53,9 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
         }
     };
 
-    restore(&lab, new, &snapshot, &["--stolen=typo"]).must_fail_with("has no node typo");
-    restore(&lab, new, &snapshot, &[])
+    restore(&lab, new, &snapshot, &["--confirm", "--stolen=typo"])
+        .must_fail_with("has no node typo");
+    restore(&lab, new, &snapshot, &["--confirm"])
         .must_say("Warning")
         .must_say("Device phone is signed out")
         .must_say(&format!("node {server} (server)"))
@@ -62,7 +63,13 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
         .must_say(&format!("join token {used}"));
     let data_dir = lab.nodes[new].data_dir();
     fs::set_permissions(&data_dir, Permissions::from_mode(0o755)).unwrap();
-    let revoked = restore(&lab, new, &snapshot, &["--force", "--revoke-tokens"]).must();
+    let revoked = restore(
+        &lab,
+        new,
+        &snapshot,
+        &["--confirm", "--force", "--revoke-tokens"],
+    )
+    .must();
     assert!(
         !revoked.stdout.contains("  join token"),
         "{}",
@@ -72,7 +79,13 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
     assert_eq!(mode & 0o777, 0o700);
 
     // An agent takes its pods and its own token with it. The others' credentials stay.
-    restore(&lab, new, &snapshot, &["--force", "--stolen", &agent]).must();
+    restore(
+        &lab,
+        new,
+        &snapshot,
+        &["--confirm", "--force", "--stolen", &agent],
+    )
+    .must();
     let list = fs::read_to_string(lab.nodes[new].data_dir().join("removed-nodes.json"));
     assert!(
         list.unwrap().contains(&agent),
@@ -171,7 +184,7 @@ fn old_servers_follow_orders_but_no_rehearsal() {
 
     // A spare board takes the others only when it is confirmed.
     let spare = lab.add_node();
-    restore(&lab, spare, &snapshot, &[]).must_say("rehearsal");
+    restore(&lab, spare, &snapshot, &["--rehearsal"]).must_say("rehearsal");
     lab.nodes[spare].up();
     create(&lab, spare, "rehearsed");
     await_problem(&lab, spare, "RestoreUnconfirmed");

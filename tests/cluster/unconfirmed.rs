@@ -1,14 +1,12 @@
-//! What a cluster that was restored on an empty board does before anybody confirms it.
+//! What a cluster that was restored on an empty board does as a rehearsal, and as the real one.
 
-use crate::common::{eventually, run, seen};
+use crate::common::{eventually, run};
 use crate::health::receiver::Receiver;
 use crate::lab::Lab;
 use crate::restores::restore;
 use std::net::Ipv4Addr;
 
-tests![a_restore_serves_unless_it_is_a_rehearsal_and_displaces_nothing];
-
-const MARK: &str = "(unconfirmed restore)";
+tests![a_restore_on_an_empty_board_is_declared];
 
 struct Trial {
     lab: Lab,
@@ -47,7 +45,7 @@ impl Trial {
     }
 }
 
-fn a_restore_serves_unless_it_is_a_rehearsal_and_displaces_nothing() {
+fn a_restore_on_an_empty_board_is_declared() {
     let lab = Lab::cluster(1, 0);
     let directory = tempfile::tempdir().unwrap();
     let [a, b, c, _] = lab.host().octets();
@@ -70,31 +68,31 @@ fn a_restore_serves_unless_it_is_a_rehearsal_and_displaces_nothing() {
     assert!(eventually(|| trial.has_address(0) && trial.heartbeats() > 0));
     trial.command(0, &format!("snapshot save {}", trial.snapshot));
 
-    // The original's kernel still answers for the address, but no mesh shows that it lives.
     trial.lab.nodes[0].stop();
     let heartbeats = trial.heartbeats();
     restore(&trial.lab, 0, &trial.snapshot, &["--force", "--rehearsal"])
         .must_fail_with("sets the whole cluster back");
-    let spare = trial.start_spare(&[]);
-    trial.await_status(spare, &format!("cannot announce {address}"));
-    assert!(!trial.has_address(spare));
-    let alerts = || trial.receiver.bodies("POST").concat();
-    assert!(eventually(|| seen(alerts()).contains(MARK)));
-    trial.command(spare, "alerts test");
-    trial.lab.nodes[spare].stop();
 
-    // Now the original is lost.
+    // Nothing shows whether the original is lost or only switched off.
     trial.lab.plug(0, false);
+    let undeclared = trial.lab.add_node();
+    restore(&trial.lab, undeclared, &trial.snapshot, &[])
+        .must_fail_with("--confirm")
+        .must_fail_with("--rehearsal");
+    assert!(
+        !trial.lab.nodes[undeclared]
+            .data_dir()
+            .join("store")
+            .exists()
+    );
+
     let rehearsal = trial.start_spare(&["--rehearsal"]);
     trial.await_status(rehearsal, "as a rehearsal");
-    let real = trial.start_spare(&[]);
-    assert!(eventually(|| trial.has_address(real)));
-    assert!(!trial.has_address(rehearsal));
     assert_eq!(trial.heartbeats(), heartbeats);
-
+    assert!(!trial.has_address(rehearsal));
     trial.lab.nodes[rehearsal].stop();
-    trial.lab.nodes[real].stop();
-    trial.lab.plug(real, false);
+    restore(&trial.lab, rehearsal, &trial.snapshot, &["--force"]).must_fail_with("--rehearsal");
+
     let confirmed = trial.start_spare(&["--confirm"]);
     assert!(eventually(
         || trial.has_address(confirmed) && trial.heartbeats() > heartbeats

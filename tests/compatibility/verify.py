@@ -142,7 +142,7 @@ def check_data(fixture: Fixture, server: Node, agent: Node) -> None:
 
 def check_snapshot(fixture: Fixture, server: Node) -> None:
     with part(fixture, "snapshot"):
-        server.start(f"{server.binary} snapshot restore '{fixture.snapshot}' {nodes.PASSPHRASE_OPTION}")
+        server.start(f"{server.binary} snapshot restore --confirm '{fixture.snapshot}' {nodes.PASSPHRASE_OPTION}")
         api = server.connect(server.lab.work / "pki")
         same_objects(api, fixture)
         migrations.cluster_ips(api)

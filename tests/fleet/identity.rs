@@ -56,9 +56,9 @@ pub fn failover(fleet: &mut Fleet) {
     fleet.await_state(&fleet.sites[THREE_SERVERS..=THREE_SERVERS], "Well");
 }
 
-fn start_from_snapshot(fleet: &mut Fleet, board: usize) {
+fn start_from_snapshot(fleet: &mut Fleet, board: usize, option: &str) {
     let line = format!(
-        "snapshot restore {} --force --data-dir={}",
+        "snapshot restore {} --force {option} --data-dir={}",
         fleet.path("snapshot").display(),
         fleet.lab.nodes[board].data_dir().display()
     );
@@ -79,7 +79,7 @@ pub fn restore(fleet: &mut Fleet) {
     fleet.kubectl(site, "create configmap later").must();
 
     fleet.lab.nodes[board].kill_hard();
-    start_from_snapshot(fleet, board);
+    start_from_snapshot(fleet, board, "--confirm");
 
     let site = &fleet.sites[0];
     retry(|| fleet.kubectl(site, "--request-timeout=10s get deploy/till"));
@@ -95,7 +95,7 @@ pub fn restore(fleet: &mut Fleet) {
 
 pub fn clone(fleet: &mut Fleet) {
     let copy = fleet.prepare_site("copy", SitePlan::USUAL);
-    start_from_snapshot(fleet, copy.boards[0]);
+    start_from_snapshot(fleet, copy.boards[0], "--rehearsal");
     wait_for_output(
         || fleet.at(&copy, "status -o json"),
         &["RestoreUnconfirmed"],

@@ -85,7 +85,7 @@ fn a_cluster_comes_back_and_its_clients_trust_it() {
     let mut node = TestNode::prepare();
     let data_dir = node.data_dir();
     restore(&file, &data_dir, &[]).must_fail_with("--passphrase-file");
-    let arguments = ["--passphrase-file", &words];
+    let arguments = ["--confirm", "--passphrase-file", &words];
     restore(&file, &data_dir, &["--passphrase-file", &wrong]).must_fail_with("wrong passphrase");
     let mut bytes = std::fs::read(&file).expect("the snapshot");
     let middle = bytes.len() / 2;

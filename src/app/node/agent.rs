@@ -99,10 +99,6 @@ impl Node {
         }
         self.forward_kubelet_port(config.kubelet_listen, servers.clone());
         let transport = transport_to_servers(&membership.identity, servers)?;
-        // A metered agent is on no LAN of the cluster, and has no address to announce.
-        if config.metered.is_none() {
-            self.follow_serving_mode(Client::new(transport.clone()), false);
-        }
         let client = self
             .transport_with_replica(&config, transport.clone(), membership.mesh.clone())
             .await?;

@@ -222,8 +222,6 @@ pub struct Node {
     outages: watch::Sender<reachability::Outages>,
     is_failover_fast: watch::Sender<bool>,
     serving_mode: watch::Sender<ServingMode>,
-    /// The mode, unless the node is removed.
-    restored_mode: watch::Sender<ServingMode>,
     /// Whether it forwards packets for Services, as it tells other nodes.
     is_serving: std::sync::Arc<std::sync::atomic::AtomicBool>,
     /// The kubelet's API client and the node's name.
@@ -299,7 +297,6 @@ impl Node {
             outages: watch::Sender::default(),
             is_failover_fast: watch::Sender::default(),
             serving_mode: watch::Sender::new(mode),
-            restored_mode: watch::Sender::new(mode),
             is_serving: reachability::serve(&membership.mesh),
             kubelet_client: None,
             stop: CancellationToken::new(),
@@ -344,11 +341,7 @@ impl Node {
                 self.stop.child_token(),
             ),
         );
-        let publishing = serving_mode::publish(
-            self.mesh.clone(),
-            self.restored_mode.subscribe(),
-            self.serving_mode.clone(),
-        );
+        let publishing = serving_mode::publish(self.mesh.clone(), self.serving_mode.clone());
         self.run_until_stop("serving mode", publishing);
         let noting = membership::inquiry::note_release(self.mesh.clone(), config.run_dir.clone());
         self.run_until_stop("release of volumes", noting);
@@ -367,18 +360,6 @@ impl Node {
             Role::Witness => anyhow::bail!(
                 "this directory belongs to a witness; start it with `coracle witness`"
             ),
-        }
-    }
-
-    fn follow_serving_mode(&mut self, client: Client, is_server: bool) {
-        if self.mesh.generation().is_unconfirmed() {
-            let follower = serving_mode::Follower {
-                mesh: self.mesh.clone(),
-                client,
-                is_server,
-                mode: self.restored_mode.clone(),
-            };
-            self.run_until_stop("the restore's mode", follower.run());
         }
     }
 

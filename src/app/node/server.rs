@@ -279,7 +279,6 @@ impl Node {
             let keeping = old_behaviour::keep(masters.clone(), file);
             self.run_until_stop("objects of earlier releases", keeping);
         }
-        self.follow_serving_mode(masters.clone(), true);
         let traffic = self.start_traffic(&config, &runtime, &mut role).await?;
 
         // After a restart all operators list their objects at once, which would hold up the start of the traffic.

@@ -29,14 +29,9 @@ impl Generation {
         *self == Generation::default()
     }
 
-    /// Whether it began on an empty board, and may be a rehearsal.
+    /// Whether it is a rehearsal: it began on an empty board, and nobody has confirmed it.
     pub fn is_unconfirmed(&self) -> bool {
         !self.pending.is_empty()
-    }
-
-    /// Whether a living server of the generation `other` shows that this one is only a rehearsal.
-    pub fn may_be_copy_of(&self, other: &Generation) -> bool {
-        self.is_unconfirmed() && (!other.is_unconfirmed() || self.pending.contains(&other.id))
     }
 
     /// The generation after a recovery on a member of this one.
@@ -205,17 +200,6 @@ mod tests {
             current = next;
         }
         assert_eq!(current.replaces.len(), ANCESTORS_MAX);
-    }
-
-    #[test]
-    fn only_an_ancestor_or_a_real_cluster_is_the_original() {
-        let living = Generation::default();
-        let [first, sibling] = [(); 2].map(|()| living.restored(None));
-        let second = first.restored(None);
-
-        assert!(first.may_be_copy_of(&living) && second.may_be_copy_of(&first));
-        assert!(!first.may_be_copy_of(&second) && !first.may_be_copy_of(&sibling));
-        assert!(!living.may_be_copy_of(&first));
     }
 
     #[test]

@@ -1,10 +1,9 @@
 //! The cluster's generation, as API clients see it. Each restore and each recovery begins a new one.
 //!
 //! The ConfigMap is a copy of what the nodes know. A restored server writes it before any controller starts, and the
-//! leader undoes changes. Only the mode of an unconfirmed restore has no other record. A cluster that was never restored has none.
+//! leader undoes changes. A cluster that was never restored has none.
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use std::collections::BTreeMap;
 
 /// The ConfigMap's namespace.
 pub const NAMESPACE: &str = "kube-system";
@@ -16,16 +15,14 @@ pub const ID: &str = "id";
 pub const NUMBER: &str = "number";
 /// The key of the whole generation as JSON, from which a restore learns a snapshot's ancestry.
 pub const ANCESTRY: &str = "ancestry";
-/// The key that is `true` while a cluster that was restored on an empty board may be a rehearsal.
+/// The key that is `true` while the cluster is a rehearsal.
 pub const UNCONFIRMED: &str = "unconfirmed";
-/// The key that lets such a cluster serve: `pending` or `provisional`. Without it, the cluster is a rehearsal.
-pub const MODE: &str = "mode";
-/// The command that makes such a cluster the real one.
+/// The command that makes a rehearsal the real cluster.
 pub const CONFIRM_COMMAND: &str = "coracle snapshot confirm";
 
 /// Returns the generation's ID.
 pub fn id(record: &ConfigMap) -> Option<&str> {
-    record.data.as_ref()?.get(ID).map(String::as_str)
+    value(record, ID)
 }
 
 /// Returns the IDs of the generation and of those that it descends from or replaces.
@@ -49,11 +46,7 @@ pub fn lineage(record: &ConfigMap) -> Vec<u64> {
 pub enum ServingMode {
     #[default]
     Full,
-    /// Restored on an empty board, and without a sign of the original. It serves, but displaces nothing.
-    Provisional,
-    /// Restored on an empty board, and still looking for the original.
-    Pending,
-    /// It was declared a rehearsal, or has met the original.
+    /// Restored on an empty board, and not confirmed.
     Rehearsal,
     /// The node was removed from its cluster.
     Removed,
@@ -61,31 +54,59 @@ pub enum ServingMode {
 
 impl ServingMode {
     pub fn of(record: &ConfigMap) -> ServingMode {
-        let value = |key| Some(record.data.as_ref()?.get(key)?.as_str());
-        match (value(UNCONFIRMED), value(MODE)) {
-            (Some("true"), Some("provisional")) => ServingMode::Provisional,
-            (Some("true"), Some("pending")) => ServingMode::Pending,
-            (Some("true"), _) => ServingMode::Rehearsal,
+        match value(record, UNCONFIRMED) {
+            Some("true") => ServingMode::Rehearsal,
             _ => ServingMode::Full,
         }
     }
 
-    /// Writes the mode of an unconfirmed cluster into its record's data.
-    pub fn store(self, data: &mut BTreeMap<String, String>) {
-        match self {
-            ServingMode::Provisional => data.insert(MODE.to_owned(), "provisional".to_owned()),
-            ServingMode::Pending => data.insert(MODE.to_owned(), "pending".to_owned()),
-            _ => data.remove(MODE),
-        };
-    }
-
-    /// Whether it may announce addresses, send alerts and run backup schedules.
-    pub fn serves(self) -> bool {
-        matches!(self, ServingMode::Full | ServingMode::Provisional)
-    }
-
-    /// Whether it may also claim to be the one real cluster: by heartbeats, and at a hub.
+    /// Whether it may act as the one real cluster: announce addresses, send alerts, run backup schedules and report to a hub.
     pub fn is_authoritative(self) -> bool {
         self == ServingMode::Full
+    }
+}
+
+/// Whether 0.4.0 lets this restore serve without a confirmation. To this version it is a rehearsal.
+pub fn serves_unconfirmed(record: &ConfigMap) -> bool {
+    ServingMode::of(record) == ServingMode::Rehearsal
+        && matches!(value(record, "mode"), Some("pending" | "provisional"))
+}
+
+fn value<'a>(record: &'a ConfigMap, key: &str) -> Option<&'a str> {
+    record.data.as_ref()?.get(key).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_stored_modes_of_0_4_are_rehearsals() {
+        for (data, mode, has_served) in [
+            (json!({"unconfirmed": "false"}), ServingMode::Full, false),
+            (
+                json!({"unconfirmed": "true"}),
+                ServingMode::Rehearsal,
+                false,
+            ),
+            (
+                json!({"unconfirmed": "true", "mode": "pending"}),
+                ServingMode::Rehearsal,
+                true,
+            ),
+            (
+                json!({"unconfirmed": "true", "mode": "provisional"}),
+                ServingMode::Rehearsal,
+                true,
+            ),
+        ] {
+            let record = ConfigMap {
+                data: serde_json::from_value(data).unwrap(),
+                ..ConfigMap::default()
+            };
+            assert_eq!(ServingMode::of(&record), mode, "{record:?}");
+            assert_eq!(serves_unconfirmed(&record), has_served, "{record:?}");
+        }
     }
 }

@@ -137,8 +137,7 @@ impl Alerts {
                 });
                 host_problems::set_for(HostCode::AlertsMisconfigured, "", problem);
 
-                let mode = *self.mode.borrow();
-                let settings = settings.unwrap_or_default().map(|all| all.in_mode(mode));
+                let settings = settings.unwrap_or_default();
                 current.send_if_modified(|current| {
                     std::mem::replace(current, settings.clone()) != settings
                 });
@@ -201,7 +200,7 @@ impl Alerts {
         };
         let mut changes = self.ledger.subscribe();
         loop {
-            let is_sender = election.run().await && self.mode.borrow().serves();
+            let is_sender = election.run().await && self.mode.borrow().is_authoritative();
             let has_changed = self
                 .is_sender
                 .send_if_modified(|was| std::mem::replace(was, is_sender) != is_sender);

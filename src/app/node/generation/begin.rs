@@ -15,7 +15,6 @@ use coracle_mesh::identity::{
 use coracle_mesh::join::Role;
 use coracle_profile::StoreProfile;
 use coracle_raft::RecoveryResult;
-use coracle_records::generation::ServingMode;
 use coracle_snapshots::{
     Amendments, RESTORE_DIRECTORY, REVISION_BUMP, SnapshotHeader, fingerprint,
 };
@@ -103,7 +102,6 @@ fn end_restore(data_dir: &Path, generation: Generation) -> Result<(), anyhow::Er
 /// What the user has said about a restore on an empty board.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestorePurpose {
-    Unknown,
     Rehearsal,
     Replacement,
 }
@@ -112,7 +110,6 @@ pub enum RestorePurpose {
 pub struct RestorePlan<'a> {
     data_dir: &'a Path,
     generation: Generation,
-    mode: ServingMode,
     snapshot_revision: u64,
     /// A member's authority, if it was rotated after the snapshot. The other nodes may trust no other.
     newer_authority: Option<KeyFiles>,
@@ -124,7 +121,7 @@ impl<'a> RestorePlan<'a> {
         data_dir: &'a Path,
         head: &SnapshotHeader,
         snapshot: &SnapshotAccess,
-        purpose: RestorePurpose,
+        purpose: Option<RestorePurpose>,
     ) -> Result<RestorePlan<'a>, anyhow::Error> {
         resume_restore(data_dir)?;
 
@@ -138,22 +135,20 @@ impl<'a> RestorePlan<'a> {
         }
 
         let mut generation = snapshot.generation.restored(member.as_ref());
-        let mode = match purpose {
-            RestorePurpose::Rehearsal => {
-                anyhow::ensure!(
-                    generation.is_unconfirmed(),
-                    "nothing was restored: this board is a server of the snapshot's cluster, so a restore here sets the whole cluster back; rehearse on a spare board"
-                );
-                ServingMode::Rehearsal
-            }
-            RestorePurpose::Unknown if generation.is_unconfirmed() => ServingMode::Pending,
-            RestorePurpose::Unknown | RestorePurpose::Replacement => {
+        match purpose {
+            Some(RestorePurpose::Replacement) => {
                 generation = generation.confirmed([]).unwrap_or(generation);
-                ServingMode::Full
             }
-        };
+            Some(RestorePurpose::Rehearsal) => anyhow::ensure!(
+                generation.is_unconfirmed(),
+                "nothing was restored: this board is a server of the snapshot's cluster, so a restore here sets the whole cluster back; rehearse on a spare board"
+            ),
+            None => anyhow::ensure!(
+                !generation.is_unconfirmed(),
+                "nothing was restored: this board is not a server of the original cluster. Pass --confirm if the original is lost and this board replaces it, or --rehearsal to try the snapshot while the original keeps its boards and addresses"
+            ),
+        }
         Ok(RestorePlan {
-            mode,
             data_dir,
             generation,
             snapshot_revision: head.revision,
@@ -161,8 +156,8 @@ impl<'a> RestorePlan<'a> {
         })
     }
 
-    pub fn mode(&self) -> ServingMode {
-        self.mode
+    pub fn is_rehearsal(&self) -> bool {
+        self.generation.is_unconfirmed()
     }
 
     /// Adds the generation's changes to those of the restore.
@@ -175,7 +170,7 @@ impl<'a> RestorePlan<'a> {
             .generation
             .number
             .saturating_sub(snapshot.generation.number + 1);
-        let record = config_map::stored(&self.generation, self.mode, self.snapshot_revision);
+        let record = config_map::stored(&self.generation, self.snapshot_revision);
         amendments.added.insert(config_map::store_key(), record);
 
         if self.newer_authority.is_some() {

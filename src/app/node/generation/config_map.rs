@@ -4,9 +4,7 @@ use coracle_client::back_off::BackOff;
 use coracle_client::informer::{Scope, informer};
 use coracle_client::{Client, ClientError};
 use coracle_mesh::generation::Generation;
-use coracle_records::generation::{
-    ANCESTRY, ID, NAME, NAMESPACE, NUMBER, ServingMode, UNCONFIRMED,
-};
+use coracle_records::generation::{ANCESTRY, ID, NAME, NAMESPACE, NUMBER, UNCONFIRMED};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::json;
@@ -31,7 +29,7 @@ pub fn store_key() -> String {
 }
 
 /// The ConfigMap as a restore stores it, where no admission webhook can refuse it.
-pub fn stored(generation: &Generation, mode: ServingMode, revision: u64) -> Vec<u8> {
+pub fn stored(generation: &Generation, revision: u64) -> Vec<u8> {
     let metadata = json!({
         "name": NAME,
         "namespace": NAMESPACE,
@@ -39,16 +37,16 @@ pub fn stored(generation: &Generation, mode: ServingMode, revision: u64) -> Vec<
         "resourceVersion": revision.to_string(),
         "creationTimestamp": format!("{:.0}", coracle_object::clock::now()),
     });
-    let record = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data(generation, mode)});
+    let record = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data(generation)});
     record.to_string().into_bytes()
 }
 
-pub fn id_text(generation: &Generation) -> String {
+fn id_text(generation: &Generation) -> String {
     format!("{:016x}", generation.id)
 }
 
-fn data(generation: &Generation, mode: ServingMode) -> BTreeMap<String, String> {
-    let mut data = BTreeMap::from([
+fn data(generation: &Generation) -> BTreeMap<String, String> {
+    BTreeMap::from([
         (ID.to_owned(), id_text(generation)),
         (NUMBER.to_owned(), generation.number.to_string()),
         (
@@ -56,19 +54,13 @@ fn data(generation: &Generation, mode: ServingMode) -> BTreeMap<String, String> 
             generation.is_unconfirmed().to_string(),
         ),
         (ANCESTRY.to_owned(), json!(generation).to_string()),
-    ]);
-    if generation.is_unconfirmed() {
-        mode.store(&mut data);
-    }
-    data
+    ])
 }
 
 /// Writes only a change.
 pub async fn publish(client: &Client, generation: &Generation) -> Result<(), ClientError> {
-    let stored = client.get::<ConfigMap>(Some(NAMESPACE), NAME).await;
-    let mode = stored.as_ref().map(ServingMode::of);
-    let data = Some(data(generation, mode.unwrap_or(ServingMode::Rehearsal)));
-    match stored {
+    let data = Some(data(generation));
+    match client.get::<ConfigMap>(Some(NAMESPACE), NAME).await {
         Ok(stored) if stored.data == data => Ok(()),
         Ok(stored) => {
             let record = ConfigMap { data, ..stored };

@@ -20,6 +20,8 @@ enum OtherSide {
     Rival,
     OldRelease,
     Original,
+    /// An agent or a witness, which does not show that the original's servers live.
+    OriginalNode,
     Rehearsal,
 }
 
@@ -30,7 +32,8 @@ impl OtherSide {
             Conflict::Ahead => OtherSide::Successor,
             Conflict::OldRelease => OtherSide::OldRelease,
             Conflict::Fork if peer.generation.is_unconfirmed() => OtherSide::Rehearsal,
-            Conflict::Fork if own.is_unconfirmed() => OtherSide::Original,
+            Conflict::Fork if own.is_unconfirmed() && peer.is_server => OtherSide::Original,
+            Conflict::Fork if own.is_unconfirmed() => OtherSide::OriginalNode,
             Conflict::Fork => OtherSide::Rival,
         })
     }
@@ -61,6 +64,10 @@ impl OtherSide {
                     "end the rehearsal with `sudo coracle reset` here, or take those boards over with `sudo {CONFIRM_COMMAND}`"
                 ),
             ),
+            OtherSide::OriginalNode => (
+                format!("is a rehearsal, and keeps out {names} of the original cluster"),
+                format!("only if the original's servers are lost, run `sudo {CONFIRM_COMMAND}`"),
+            ),
             OtherSide::Rehearsal => (
                 format!(
                     "has met a fork of the cluster on {names}, which was restored on an empty board and takes nothing from this one"
@@ -70,7 +77,10 @@ impl OtherSide {
                 ),
             ),
         };
-        let is_urgent = !matches!(self, OtherSide::Original | OtherSide::Rehearsal);
+        let is_urgent = matches!(
+            self,
+            OtherSide::Successor | OtherSide::Rival | OtherSide::OldRelease
+        );
         HostProblem {
             predicate,
             remedy,

@@ -28,7 +28,7 @@ pub const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Addresses that `node` has to announce.
 pub fn announced_addresses(view: &View, node: &str, mode: ServingMode) -> BTreeSet<IpAddr> {
-    if !mode.serves() {
+    if !mode.is_authoritative() {
         return BTreeSet::new();
     }
 
@@ -38,9 +38,7 @@ pub fn announced_addresses(view: &View, node: &str, mode: ServingMode) -> BTreeS
             && service.announced_by.as_deref() == Some(node)
     });
     let addresses = services.flat_map(|service| service.load_balancer_ips.iter());
-    // Only IPv4 addresses are probed, so only they are known to be free.
-    let is_allowed = |address: &IpAddr| mode.is_authoritative() || address.is_ipv4();
-    addresses.copied().filter(is_allowed).collect()
+    addresses.copied().collect()
 }
 
 /// Adds and removes addresses, so that the node has these.

@@ -6,8 +6,6 @@
 //!   their answer for the cluster's DNS address, which is on every node's bridge.
 //! - An address that is new in the cluster is probed before its use (RFC 5227). After a failover or a start, it is
 //!   used at once and probed meanwhile.
-//! - An unconfirmed restore defers to everybody, because another node may belong to the original. It probes each address
-//!   first, and yields to any frame.
 
 use super::arp::Claim;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +16,6 @@ use tokio::time::Instant;
 /// RFC 5227's `PROBE_NUM`.
 const PROBES: u32 = 3;
 const PROBES_UNANSWERED_MAX: u32 = 4;
-/// Five minutes of settled probes: an original that reboots keeps its addresses.
-const YIELDING_UNANSWERED_MAX: u32 = 150;
 /// A machine is a foreign device after it has answered in this many rounds, but never for the DNS address.
 const DEVICE_ROUNDS: u32 = 3;
 /// Nodes agree sooner than this.
@@ -64,11 +60,11 @@ impl AddressState {
             .any(|rival| rival.has_announced || rival.is_device())
     }
 
-    fn next_round(&mut self, now: Instant, unanswered_max: u32) {
+    fn next_round(&mut self, now: Instant) {
         self.rounds_left = self.rounds_left.saturating_sub(1);
         self.rivals.retain(|mac_address, rival| {
             rival.unanswered_rounds += 1;
-            let is_gone = rival.unanswered_rounds > unanswered_max;
+            let is_gone = rival.unanswered_rounds > PROBES_UNANSWERED_MAX;
             if is_gone {
                 let was_unidentified = !rival.has_announced && !rival.is_device();
                 self.sighting = was_unidentified.then_some((*mac_address, now));
@@ -87,7 +83,6 @@ pub struct Conflict {
 
 #[derive(Default)]
 pub struct Conflicts {
-    pub yields_to_all: bool,
     own: BTreeMap<Ipv4Addr, AddressState>,
     /// The cluster's addresses that need no probe before their use. `None` before the first assignment.
     established: Option<BTreeSet<IpAddr>>,
@@ -96,9 +91,7 @@ pub struct Conflicts {
 impl Conflicts {
     /// `all` has the addresses that any node has to announce, and `own` those of this node.
     pub fn assign(&mut self, own: &BTreeSet<IpAddr>, mut all: BTreeSet<IpAddr>) {
-        if self.yields_to_all {
-            all.retain(|address| own.contains(address) && self.is_established(*address));
-        } else if let Some(before) = &self.established {
+        if let Some(before) = &self.established {
             all.retain(|address| {
                 address.is_ipv6() || before.contains(address) || !own.contains(address)
             });
@@ -139,9 +132,6 @@ impl Conflicts {
             answered_rounds: 0,
             unanswered_rounds: 0,
         });
-        if self.yields_to_all {
-            rival.answered_rounds = DEVICE_ROUNDS;
-        }
         rival.has_announced |= claim.is_announcement && !rival.is_device();
         if std::mem::take(&mut rival.unanswered_rounds) > 0 {
             rival.answered_rounds = rival.answered_rounds.saturating_add(1);
@@ -151,9 +141,6 @@ impl Conflicts {
 
     /// Records that a machine has answered for the DNS address.
     pub fn observe_node(&mut self, node: MacAddress) {
-        if self.yields_to_all {
-            return;
-        }
         for state in self.own.values_mut() {
             state
                 .rivals
@@ -163,14 +150,9 @@ impl Conflicts {
 
     /// Begins a round of probes, and returns the addresses to probe.
     pub fn next_round(&mut self, now: Instant) -> Vec<Ipv4Addr> {
-        let unanswered_max = if self.yields_to_all {
-            YIELDING_UNANSWERED_MAX
-        } else {
-            PROBES_UNANSWERED_MAX
-        };
         let mut due = Vec::new();
         for (address, state) in &mut self.own {
-            state.next_round(now, unanswered_max);
+            state.next_round(now);
             if state.needs_probes() {
                 due.push(*address);
             } else if let Some(established) = &mut self.established {
@@ -316,23 +298,6 @@ mod tests {
                 .is_yielded
         );
         assert_eq!(rounds(&mut conflicts, &[]), "----++++");
-    }
-
-    #[test]
-    fn an_unconfirmed_restore_takes_only_an_address_that_nobody_answers_for() {
-        let own = BTreeSet::from([IpAddr::V4(ADDRESS)]);
-        for (holders, expected) in [(&[][..], "---+++++"), (&[NODE], "--------")] {
-            let mut conflicts = Conflicts {
-                yields_to_all: true,
-                ..Conflicts::default()
-            };
-            conflicts.assign(&own, own.clone());
-            assert_eq!(rounds(&mut conflicts, holders), expected);
-
-            // One frame of the original is enough, and a short silence does not end its claim.
-            hear(&mut conflicts, NODE, false);
-            assert_eq!(rounds(&mut conflicts, &[]), "--------");
-        }
     }
 
     #[test]

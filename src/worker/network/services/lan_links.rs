@@ -65,20 +65,16 @@ impl Links {
         Ok(())
     }
 
-    /// Returns whether each link has taken the frame.
     pub fn send(
         &self,
         address: Ipv4Addr,
         send: impl Fn(&Interface, Ipv4Addr) -> std::io::Result<()>,
-    ) -> bool {
-        let mut is_sent = true;
+    ) {
         for station in self.of_address.get(&address).into_iter().flatten() {
             if let Err(error) = send(station, address) {
                 tracing::debug!(%address, %error, "ARP frame not sent");
-                is_sent = false;
             }
         }
-        is_sent
     }
 }
 

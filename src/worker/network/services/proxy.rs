@@ -78,8 +78,7 @@ impl Proxy {
         let own = announce::announced_addresses(view, &self.place.node, mode);
         match &*self.usable.borrow() {
             Some(usable) => &own & usable,
-            None if mode.is_authoritative() => own,
-            None => BTreeSet::new(),
+            None => own,
         }
     }
 

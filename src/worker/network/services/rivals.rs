@@ -48,8 +48,6 @@ struct Prober {
     addresses: BTreeSet<IpAddr>,
     links: Links,
     conflicts: Conflicts,
-    /// The last listing has opened the links, and sent its probes.
-    can_probe: bool,
     next_listing: Option<Instant>,
     next_round: Option<Instant>,
 }
@@ -61,7 +59,6 @@ impl Prober {
         }
 
         let own = announced_addresses(view, node, mode);
-        self.conflicts.yields_to_all = !mode.is_authoritative();
         let all = view
             .services()
             .iter()
@@ -83,9 +80,7 @@ impl Prober {
 
     async fn list_links(&mut self, config: &ProxyConfig) {
         self.next_listing = (!self.addresses.is_empty()).then(|| Instant::now() + LINKS_AGE_MAX);
-        let opened = Links::open(&self.addresses, config).await;
-        self.can_probe = opened.is_ok();
-        match opened {
+        match Links::open(&self.addresses, config).await {
             Ok(opened) => self.links = opened,
             Err(error) => tracing::warn!(
                 "cannot listen for other announcers of this node's addresses: {error}"
@@ -93,7 +88,7 @@ impl Prober {
         }
 
         for address in self.links.of_address.keys() {
-            self.can_probe &= self.links.send(*address, arp::probe);
+            self.links.send(*address, arp::probe);
         }
         self.hasten_round();
     }
@@ -128,13 +123,6 @@ impl Prober {
 
     fn probe(&mut self, config: &ProxyConfig) {
         let now = Instant::now();
-        // Silence proves nothing unless the probes have left.
-        if self.conflicts.yields_to_all && !self.can_probe {
-            self.next_round = None;
-            self.next_listing = Some(now + SETTLED_PROBE_INTERVAL);
-            return;
-        }
-
         let due = self.conflicts.next_round(now);
         for address in &due {
             self.links.send(*address, arp::probe);

@@ -27,7 +27,7 @@ enum SnapshotVerb {
     List(list::ListArgs),
     /// Create a node's data directory (--data-dir) from a snapshot. The node must be stopped.
     Restore(restore::RestoreArgs),
-    /// Make this restored cluster the real one. The nodes of the original cluster, or of a fork, give up their stores
+    /// Make this rehearsal or fork the real cluster. The nodes of the original cluster, or of a fork, give up their stores
     /// and follow it.
     Confirm,
     /// Set the schedule for automatic snapshots on every server; without flags, show it.

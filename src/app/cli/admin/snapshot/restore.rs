@@ -4,7 +4,6 @@ use crate::admin::up::{node_args, node_name};
 use coracle_kubectl::Outcome;
 use coracle_node::generation::{RestorePlan, RestorePurpose, save_store};
 use coracle_node::{Revocations, SnapshotAccess};
-use coracle_records::generation::ServingMode;
 use jiff::Timestamp;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -46,7 +45,8 @@ pub struct RestoreArgs {
     /// token of the old cluster is accepted.
     #[arg(long)]
     new_authority: bool,
-    /// The original cluster is lost, and this one replaces it at once, as after `coracle snapshot confirm`.
+    /// The original cluster is lost, and this one replaces it. A board that is not one of its servers needs this or
+    /// --rehearsal.
     #[arg(long)]
     confirm: bool,
     /// The original cluster lives. This one announces no addresses, and makes no backups or alerts.
@@ -83,9 +83,9 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     coracle_host::wait_until_unlocked(data_dir);
     coracle_node::data_dir::check_format(data_dir)?;
     let purpose = match (args.confirm, args.rehearsal) {
-        (true, _) => RestorePurpose::Replacement,
-        (_, true) => RestorePurpose::Rehearsal,
-        _ => RestorePurpose::Unknown,
+        (true, _) => Some(RestorePurpose::Replacement),
+        (_, true) => Some(RestorePurpose::Rehearsal),
+        _ => None,
     };
     let plan = RestorePlan::new(data_dir, &head, &access, purpose)?;
     let amendments = access.revoke(&revocations, data_dir)?;
@@ -146,16 +146,10 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     }
     print_hub_advice(&access);
     println!("Start the node with `coracle up`.");
-    if plan.mode() == ServingMode::Pending {
+    if plan.is_rehearsal() {
         println!(
-            "This board was no member of the cluster, so the restore counts as a rehearsal if it meets the original. Otherwise it \
-             serves, but takes no old boards, and sends no heartbeats or reports to a hub. If it replaces the cluster, run \
-             `coracle snapshot confirm` after the start."
-        );
-    } else if plan.mode() == ServingMode::Rehearsal {
-        println!(
-            "This board was no member of the cluster, so the restore counts as a rehearsal: it takes no old boards, announces no \
-             addresses, and sends no alerts or reports to a hub. If it replaces the cluster, run `coracle snapshot confirm` after the start."
+            "This is a rehearsal: it takes no old boards, announces no addresses, and sends no alerts or reports to a hub. To \
+             replace the original cluster with it, run `coracle snapshot confirm` after the start."
         );
     } else if !access.has_new_authority {
         println!(
