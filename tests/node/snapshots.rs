@@ -295,12 +295,47 @@ fn secrets_need_the_key_encryption_key() {
     std::fs::write(&key, [7; 32]).expect("a key");
     std::fs::write(&other, [8; 32]).expect("a key");
     node.apply(r#"{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "before"}, "stringData": {"a": "b"}}"#);
+    let plain = elsewhere.path().join("plain");
+    node.coracle(&["snapshot", "save", &plain.to_string_lossy()])
+        .must();
     node.stop();
     let option = |key: &std::path::Path| format!("--secrets-key={}", key.display());
     node.options.push(option(&key));
     node.up();
     node.coracle(&["encryption", "rotate"]).must();
+
+    // Snapshots get the same lock, although no command names the key.
+    let data_dir = node.data_dir();
+    let (directory, on_node) = (
+        data_dir.join("snapshots"),
+        format!("--data-dir={}", data_dir.display()),
+    );
+    node.coracle(&["snapshot", "save", &on_node])
+        .must_say("encrypted with the --secrets-key");
+    node.coracle(&["snapshot", "schedule", &yearly_at(yesterday())])
+        .must();
+    make_snapshot_overdue(&node);
+    let list = || node.coracle(&["snapshot", "list", &on_node]).must().stdout;
+    assert!(
+        eventually(|| list().contains("scheduled-")),
+        "{}",
+        node.log()
+    );
     node.stop();
+    let files: Vec<_> = std::fs::read_dir(directory)
+        .expect("snapshots")
+        .flatten()
+        .collect();
+    assert_eq!(files.len(), 2);
+    for file in files {
+        let check =
+            |more: &[&str]| restore(&file.path(), &data_dir, &[&["--check"], more].concat());
+        check(&[]).must_fail_with("pass that key file with --secrets-key");
+        check(&[&option(&other)]).must_fail_with("another --secrets-key");
+        check(&[&option(&key)]).must_say("is intact");
+    }
+    restore(&plain, &data_dir, &["--force"]).must_fail_with("pass that with --secrets-key");
+
     node.options.pop();
     run(&mut node.up_command()).must_fail_with("encrypted with a key-encryption key");
     node.options.push(option(&other));
@@ -311,6 +346,12 @@ fn secrets_need_the_key_encryption_key() {
     node.options.push(option(&key));
     node.up();
     assert_eq!(node.value("default", "secret/before", "{.data.a}"), "Yg==");
+}
+
+/// Sets the schedule's start back.
+fn make_snapshot_overdue(node: &TestNode) {
+    let line = "-n kube-system annotate secret coracle-snapshot-schedule --overwrite coracle.io/since=2020-01-01T00:00:00Z";
+    node.kubectl(&line.split(' ').collect::<Vec<_>>()).must();
 }
 
 fn are_taken_by_schedule_and_for_administrators() {
@@ -328,17 +369,7 @@ fn are_taken_by_schedule_and_for_administrators() {
     };
     let base = format!("scheduled-{}-", node.name);
     assert!(!list().stdout.contains(&base), "it is not time yet");
-    // Set the schedule's start back, so that a snapshot is overdue.
-    let secret = [
-        "-n",
-        "kube-system",
-        "annotate",
-        "secret",
-        "coracle-snapshot-schedule",
-        "--overwrite",
-        "coracle.io/since=2020-01-01T00:00:00Z",
-    ];
-    node.kubectl(&secret).must();
+    make_snapshot_overdue(node);
     assert!(
         eventually(|| list().stdout.contains(&base)),
         "{}",

@@ -17,7 +17,7 @@ use coracle_hub::overview::{self, Overview};
 use coracle_mesh::PeerId;
 use coracle_raft::{EncryptionAtRest, MembershipControl};
 use coracle_releases::site::{EVIDENCE_PATH, Evidence};
-use coracle_snapshots::Source;
+use coracle_snapshots::{LOCK_HEADER, SnapshotKey, Source};
 use coracle_store::engine::EngineError;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, header};
@@ -109,7 +109,7 @@ impl AdminApi for ServerAdminApi {
             };
             match request.uri().path() {
                 "/coracle/snapshot" if method == Method::GET => match permits.try_acquire_owned() {
-                    Ok(permit) => snapshot(source, permit),
+                    Ok(permit) => snapshot(source, permit).await,
                     Err(_) => busy().into_response(),
                 },
                 "/coracle/encryption" if method == Method::GET => answer(at_rest.status().await),
@@ -206,7 +206,12 @@ fn answer<T: serde::Serialize>(outcome: Result<T, EngineError>) -> Response<Body
 }
 
 /// Streams a snapshot from the store. If that fails, the stream breaks off and the reader sees a damaged snapshot.
-fn snapshot(source: Source, permit: tokio::sync::OwnedSemaphorePermit) -> Response<Body> {
+async fn snapshot(source: Source, permit: tokio::sync::OwnedSemaphorePermit) -> Response<Body> {
+    let lock = match snapshot_lock().await {
+        Ok(lock) => lock,
+        Err(why) => return ApiError::internal(format!("{why:#}")).into_response(),
+    };
+
     let (sender, receiver) = mpsc::channel(CHUNKS_WAITING);
     tokio::task::spawn_blocking(move || {
         let out = ChannelWriter(sender.clone());
@@ -224,7 +229,19 @@ fn snapshot(source: Source, permit: tokio::sync::OwnedSemaphorePermit) -> Respon
         header::CONTENT_TYPE,
         http::HeaderValue::from_static("application/octet-stream"),
     );
+    if let Some(lock) = lock {
+        response.headers_mut().insert(LOCK_HEADER, lock);
+    }
     response
+}
+
+/// The value of [`LOCK_HEADER`]. `None`: this server has no `--secrets-key`.
+async fn snapshot_lock() -> Result<Option<http::HeaderValue>, anyhow::Error> {
+    let deriving = tokio::task::spawn_blocking(|| SnapshotKey::or_secrets_key(None));
+    let Some(lock) = deriving.await?? else {
+        return Ok(None);
+    };
+    Ok(Some(serde_json::to_string(&lock)?.try_into()?))
 }
 
 /// Passes written data to the connection, and blocks while that is slow.

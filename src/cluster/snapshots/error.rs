@@ -25,6 +25,16 @@ pub enum BackupError {
     NeedsPassphrase { name: String },
     #[error("{name}: wrong passphrase, or the start of the file is damaged")]
     WrongPassphrase { name: String },
+    #[error(
+        "{name}: the snapshot is encrypted with the --secrets-key of node {node}; pass that key file with --secrets-key"
+    )]
+    NeedsSecretsKey { name: String, node: String },
+    #[error(
+        "{name}: the snapshot is encrypted with another --secrets-key; pass the key file that node {node} had"
+    )]
+    WrongSecretsKey { name: String, node: String },
+    #[error("{0}")]
+    SecretsKey(String),
     #[error("a passphrase needs at least {bytes_min} bytes; this one has {bytes}")]
     ShortPassphrase { bytes: usize, bytes_min: usize },
     #[error("cannot derive a key from the passphrase: {0}")]

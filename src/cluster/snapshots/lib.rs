@@ -1,6 +1,6 @@
 //! Snapshots of a cluster as files: all API objects at one revision, and the keys by which clients trust the cluster.
 //!
-//! - A snapshot is written atomically, optionally encrypted with a passphrase. Then only its header (node, time,
+//! - A snapshot is written atomically, encrypted if there is a passphrase or a `--secrets-key`. Then only its header (node, time,
 //!   revision) is readable.
 //! - Restoring verifies the whole file before it replaces anything. The node's next start creates a cluster from the
 //!   restored store, at a revision that no client has seen.
@@ -34,3 +34,7 @@ pub use schedule::{
 pub use scheduled_snapshots::run;
 pub use snapshot_file::{Reader, SnapshotHeader, Writer};
 pub use snapshot_key::{Passphrase, SnapshotKey};
+
+/// The header of a streamed snapshot with the [`SnapshotKey`] of the server's `--secrets-key`, as JSON. The stream is not
+/// encrypted, so that the client can verify it, or choose a passphrase.
+pub const LOCK_HEADER: &str = "coracle-snapshot-lock";

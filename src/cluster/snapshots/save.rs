@@ -2,12 +2,10 @@
 
 use super::snapshot_file::{Reader, SnapshotHeader, Writer};
 use super::{
-    AtomicFile, BackupError, Destination, Passphrase, SnapshotKey, cluster_files,
-    scheduled_snapshots,
+    AtomicFile, BackupError, Destination, SnapshotKey, cluster_files, scheduled_snapshots,
 };
 use coracle_raft as raft;
 use coracle_store::Store;
-use coracle_store::key_encryption_key::KeyEncryptionKey;
 use jiff::Timestamp;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -49,39 +47,33 @@ impl Source {
     }
 }
 
-/// Atomically creates a snapshot file of `source` at `place`.
+/// Atomically creates a snapshot file of `source` at `place`. Without a `lock`, it gets that of `--secrets-key`.
 pub fn to_file(
     source: &Source,
     place: &Destination,
     now: Timestamp,
     lock: Option<&SnapshotKey>,
 ) -> Result<(SnapshotHeader, PathBuf), BackupError> {
+    let lock = SnapshotKey::or_secrets_key(lock)?;
     let mut file = AtomicFile::create(place)?;
     let head = source
-        .write(&mut file, now, lock)
+        .write(&mut file, now, lock.as_ref())
         .map_err(|e| at(file.path(), e))?;
     Ok((head, file.commit()?))
 }
 
 /// Saves a store that is about to be given up. Nobody has asked for this file, so it must not expose Secrets that are
-/// otherwise protected: it gets the schedule's passphrase, or else one from the key-encryption key.
+/// otherwise protected: it gets the schedule's passphrase.
 pub fn before_restore(
     source: &Source,
     directory: PathBuf,
     now: Timestamp,
 ) -> Result<PathBuf, BackupError> {
-    let mut lock = match scheduled_snapshots::read(source) {
+    let lock = match scheduled_snapshots::read(source) {
         // An invalid schedule takes no snapshots, and must not prevent this one.
         Err(BackupError::Schedule { .. }) => None,
         schedule => schedule?.and_then(|schedule| schedule.lock),
     };
-    if lock.is_none()
-        && let Some(key) = KeyEncryptionKey::of_process().map_err(|e| BackupError::Store(e.0))?
-    {
-        lock = Some(SnapshotKey::new(&Passphrase::new(
-            key.passphrase().as_bytes(),
-        )?)?);
-    }
 
     let place = Destination::Directory {
         directory,

@@ -270,13 +270,10 @@ impl<R: Read> Reader<R> {
         let mut prefix = [0; PREFIX_BYTES];
         let mut cipher = None;
         if let Some(encryption) = &head.encryption {
-            let passphrase = passphrase.ok_or_else(|| BackupError::NeedsPassphrase {
-                name: name.to_owned(),
-            })?;
             prefix = parse_hexadecimal(&encryption.nonce)
                 .ok_or_else(|| BackupError::damaged(name, "its header has no nonce"))?;
             cipher =
-                SnapshotKey::derive_for_file(passphrase, &encryption.derivation, name)?.cipher();
+                SnapshotKey::find(passphrase, &encryption.derivation, name, &head.node)?.cipher();
         }
         Ok(Reader {
             source,

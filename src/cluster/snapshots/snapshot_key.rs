@@ -6,6 +6,7 @@ use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use coracle_object::text;
 use coracle_store::encryption_keys::{parse_hexadecimal, random};
+use coracle_store::key_encryption_key::KeyEncryptionKey;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -49,6 +50,13 @@ impl Passphrase {
         })
     }
 
+    /// The one that stands for this process's `--secrets-key`.
+    fn of_secrets_key() -> Result<Option<Passphrase>, BackupError> {
+        let key = KeyEncryptionKey::of_process().map_err(|e| BackupError::SecretsKey(e.0))?;
+        key.map(|key| Passphrase::new(key.passphrase().as_bytes()))
+            .transpose()
+    }
+
     /// Reads the first line of a file.
     pub fn read(path: &Path) -> Result<Passphrase, BackupError> {
         let file = File::open(path).map_err(BackupError::file(path))?;
@@ -85,6 +93,9 @@ pub struct Derivation {
     pub salt: String,
     /// The tag of an empty message, in hexadecimal: distinguishes a wrong passphrase from a damaged file.
     pub check: String,
+    /// Whether the passphrase stands for a node's `--secrets-key`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_secrets_key: bool,
 }
 
 /// A key with its derivation. It works without the passphrase, so nodes store it for scheduled snapshots.
@@ -114,12 +125,59 @@ impl SnapshotKey {
             passes: PASSES,
             salt: HEXLOWER.encode(&salt),
             check: String::new(),
+            is_secrets_key: false,
         };
         let key = derive(&passphrase.text, &derivation, &salt)?;
         derivation.check = HEXLOWER.encode(&check(&key));
         Ok(SnapshotKey {
             derivation,
             key: HEXLOWER.encode(&key),
+        })
+    }
+
+    /// The key of a new snapshot: `chosen`, or else one from this process's `--secrets-key`. So no snapshot reveals
+    /// Secrets that the store protects.
+    pub fn or_secrets_key(
+        chosen: Option<&SnapshotKey>,
+    ) -> Result<Option<SnapshotKey>, BackupError> {
+        if chosen.is_some() {
+            return Ok(chosen.cloned());
+        }
+        let Some(passphrase) = Passphrase::of_secrets_key()? else {
+            return Ok(None);
+        };
+
+        let mut key = SnapshotKey::new(&passphrase)?;
+        key.derivation.is_secrets_key = true;
+        Ok(Some(key))
+    }
+
+    /// The key of a file that `node` has written, from the passphrase or this process's `--secrets-key`.
+    pub(super) fn find(
+        passphrase: Option<&Passphrase>,
+        derivation: &Derivation,
+        name: &str,
+        node: &str,
+    ) -> Result<SnapshotKey, BackupError> {
+        let derive = |passphrase| SnapshotKey::derive_for_file(passphrase, derivation, name);
+        match passphrase.map(derive) {
+            Some(Err(BackupError::WrongPassphrase { .. })) if derivation.is_secrets_key => {}
+            Some(result) => return result,
+            None => {}
+        }
+
+        // The saved stores of 0.4.0 do not say that they need this key.
+        let secrets_key = Passphrase::of_secrets_key()?;
+        match secrets_key.as_ref().map(derive) {
+            Some(Err(BackupError::WrongPassphrase { .. })) | None => {}
+            Some(result) => return result,
+        }
+
+        let (name, node) = (name.to_owned(), node.to_owned());
+        Err(match (derivation.is_secrets_key, secrets_key) {
+            (false, _) => BackupError::NeedsPassphrase { name },
+            (true, None) => BackupError::NeedsSecretsKey { name, node },
+            (true, Some(_)) => BackupError::WrongSecretsKey { name, node },
         })
     }
 

@@ -4,6 +4,9 @@ use crate::admin::up::{node_args, node_name};
 use coracle_kubectl::Outcome;
 use coracle_node::generation::{RestorePlan, RestorePurpose, save_store};
 use coracle_node::{Revocations, SnapshotAccess};
+use coracle_store::StdDisk;
+use coracle_store::encryption_keys::EncryptionKeys;
+use coracle_store::key_encryption_key::KeyEncryptionKey;
 use jiff::Timestamp;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -25,7 +28,8 @@ pub struct RestoreArgs {
     /// Snapshot file.
     #[arg(value_name = "PATH")]
     path: PathBuf,
-    /// File whose first line is the passphrase of an encrypted snapshot.
+    /// File whose first line is the passphrase of an encrypted snapshot. One that a node has encrypted with its key
+    /// needs --secrets-key instead.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// If the directory already has a store, move it to a backup in the directory instead of failing.
@@ -53,7 +57,7 @@ pub struct RestoreArgs {
     #[arg(long, conflicts_with = "confirm")]
     rehearsal: bool,
     /// Only verify the whole file and list its nodes and join tokens; restore nothing.
-    #[arg(long, conflicts_with_all = ["force", "stolen", "revoke_tokens", "new_authority", "confirm", "rehearsal"])]
+    #[arg(long, conflicts_with_all = ["force", "profile", "stolen", "revoke_tokens", "new_authority", "confirm", "rehearsal"])]
     check: bool,
 }
 
@@ -65,6 +69,11 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         coracle_snapshots::inspect(&args.path, passphrase.as_ref(), |key, json| {
             access.add(key, json, &args.stolen)
         })?;
+    anyhow::ensure!(
+        passphrase.is_none() || head.encryption.is_some(),
+        "{}: the snapshot is not encrypted, so the passphrase proves nothing about it; to use it anyway, leave out --passphrase-file",
+        args.path.display()
+    );
     if args.check {
         println!(
             "{} is intact: {objects} objects at revision {}",
@@ -82,6 +91,7 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     };
     coracle_host::wait_until_unlocked(data_dir);
     coracle_node::data_dir::check_format(data_dir)?;
+    check_secrets_key(data_dir)?;
     let purpose = match (args.confirm, args.rehearsal) {
         (true, _) => Some(RestorePurpose::Replacement),
         (_, true) => Some(RestorePurpose::Rehearsal),
@@ -157,6 +167,16 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         );
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The restored store must not leave its keys on the disk in plain text, where the present one encrypts them.
+fn check_secrets_key(data_dir: &Path) -> Result<(), anyhow::Error> {
+    let has_key = KeyEncryptionKey::of_process()?.is_some();
+    anyhow::ensure!(
+        has_key || !EncryptionKeys::are_locked(&StdDisk, &data_dir.join("store")),
+        "nothing was restored: this node protects its Secrets with a key file, so pass that with --secrets-key. If it is lost, pass a new one, and start the node with that"
+    );
+    Ok(())
 }
 
 /// Keeps a node from creating an empty cluster after a restore that was killed while it read the snapshot.

@@ -4,7 +4,7 @@ use crate::admin::up::node_args::parse_file_name;
 use coracle_client::Client;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, get};
-use coracle_snapshots::{BackupError, SnapshotHeader, SnapshotKey};
+use coracle_snapshots::{BackupError, LOCK_HEADER, SnapshotHeader, SnapshotKey};
 use futures::TryStreamExt;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -23,7 +23,8 @@ pub struct SaveArgs {
     /// File or directory on this host to save to [default: the node's snapshot directory].
     #[arg(value_name = "PATH")]
     path: Option<PathBuf>,
-    /// Encrypt the snapshot with the passphrase in the first line of this file. It never leaves this host.
+    /// Encrypt the snapshot with the passphrase in the first line of this file. It never leaves this host
+    /// [default: encrypt it with the server's --secrets-key, if there is one].
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// Prefix of the file's name, if PATH is a directory.
@@ -33,6 +34,7 @@ pub struct SaveArgs {
 
 pub async fn run(args: SaveArgs, client: ClientArgs) -> Outcome {
     let lock = super::snapshot_lock(args.passphrase_file.as_ref())?;
+    let lock = SnapshotKey::or_secrets_key(lock.as_ref())?;
     let destination = if let Some(path) = args.path {
         check_destination(&path)?;
         path
@@ -48,7 +50,7 @@ pub async fn run(args: SaveArgs, client: ClientArgs) -> Outcome {
     };
     let session = client.connect()?;
     let mut attempt = 1;
-    let (head, path) = loop {
+    let Saved { head, path, lock } = loop {
         match save(
             &session.client,
             destination.clone(),
@@ -67,7 +69,11 @@ pub async fn run(args: SaveArgs, client: ClientArgs) -> Outcome {
         path.display(),
         head.revision,
         super::format_size(bytes),
-        if lock.is_some() { ", encrypted" } else { "" }
+        match &lock {
+            Some(lock) if lock.derivation.is_secrets_key => ", encrypted with the --secrets-key",
+            Some(_) => ", encrypted",
+            None => "",
+        }
     );
     if lock.is_none() {
         eprintln!(
@@ -106,14 +112,25 @@ fn create_directory(directory: &Path) -> io::Result<()> {
     builder.recursive(true).mode(0o700).create(directory)
 }
 
+struct Saved {
+    head: SnapshotHeader,
+    path: PathBuf,
+    lock: Option<SnapshotKey>,
+}
+
+/// Without a `lock`, the file gets the server's.
 async fn save(
     client: &Client,
     destination: PathBuf,
     base: String,
     lock: Option<SnapshotKey>,
-) -> Result<(SnapshotHeader, PathBuf), anyhow::Error> {
+) -> Result<Saved, anyhow::Error> {
     let accept = "application/octet-stream";
     let response = get(client, "/coracle/snapshot", &[], accept).await?;
+    let of_server = response.headers().get(LOCK_HEADER);
+    let of_server = of_server.map(|json| serde_json::from_slice(json.as_bytes()));
+    let lock = lock.or(of_server.transpose()?);
+
     let stream = response.into_body().into_data_stream();
     let reader = StreamReader::new(stream.map_err(io::Error::other));
     let reader = SyncIoBridge::new(Box::pin(reader));
@@ -130,9 +147,11 @@ async fn save(
                 coracle_snapshots::Destination::File(destination)
             }
         };
-        coracle_snapshots::copy(reader, "the server's snapshot", named, lock.as_ref())
+        let (head, path) =
+            coracle_snapshots::copy(reader, "the server's snapshot", named, lock.as_ref())?;
+        Ok(Saved { head, path, lock })
     });
-    Ok(done.await??)
+    done.await?
 }
 
 /// Whether the stream ended early.

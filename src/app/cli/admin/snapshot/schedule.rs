@@ -181,7 +181,7 @@ fn show(fields: &Fields, output: OutputArgs) {
         if fields.contains_key("lock") {
             "; encrypted"
         } else {
-            "; not encrypted"
+            "; encrypted only by servers with --secrets-key"
         },
     );
 }
