@@ -197,10 +197,17 @@ fn a_full_disk_leaves_no_partial_snapshot() {
     )
     .expect("a small disk");
     let path = dir.path().to_string_lossy().into_owned();
-    node.coracle(&["snapshot", "save", &path])
+    let on_node = format!("--data-dir={}", node.data_dir().display());
+    node.coracle(&["snapshot", "save", &path, &on_node])
         .must_fail_with("No space left on device");
     assert_eq!(std::fs::read_dir(dir.path()).expect("the disk").count(), 0);
     nix::mount::umount(dir.path()).expect("umount");
+
+    // The mount point is still there, but now on the node's own disk.
+    let save = ["snapshot", "save", &path, &on_node];
+    node.coracle(&save).must_fail_with("No disk is mounted");
+    assert_eq!(std::fs::read_dir(dir.path()).expect("the disk").count(), 0);
+    node.coracle(&[&save[..], &["--force"]].concat()).must();
 }
 
 /// True if a file below `dir` contains `needle`.

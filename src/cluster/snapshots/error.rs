@@ -53,6 +53,8 @@ pub enum BackupError {
         free: u64,
         needed: u64,
     },
+    #[error("no disk is mounted at {point}, where the node's snapshots belong; mount it", point = point.display())]
+    NotMounted { point: PathBuf },
     #[error("invalid schedule in {place}: {what}")]
     Schedule { place: String, what: String },
 }

@@ -176,9 +176,10 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
-/// Creates `directory` and checks that a snapshot of about `bytes` leaves enough space for the store: no one watches
-/// while a schedule fills a card.
-pub fn check_space(directory: &Path, bytes: u64) -> Result<(), BackupError> {
+/// Creates `directory` and checks that its disk is mounted, and that a snapshot of about `bytes` leaves enough space for
+/// the store: no one watches while a schedule fills a card.
+pub fn check_disk(directory: &Path, bytes: u64) -> Result<(), BackupError> {
+    super::mount_points::check_mounted(directory)?;
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)

@@ -11,6 +11,7 @@
 mod cluster_files;
 mod error;
 mod files;
+mod mount_points;
 mod restore;
 mod save;
 mod schedule;
@@ -23,6 +24,7 @@ mod tests;
 pub use cluster_files::fingerprint;
 pub use error::BackupError;
 pub use files::{AtomicFile, Destination, SnapshotEntry, directory, list};
+pub use mount_points::MountPoints;
 pub use restore::{
     Amendments, REPLACED_PREFIX, RESTORE_DIRECTORY, REVISION_BUMP, RestoreResult, inspect, restore,
     resume_restore, verify, verify_stream,

@@ -157,7 +157,7 @@ pub fn check_schedule(
     if step != ScheduleAction::Take {
         return Ok(step);
     }
-    files::check_space(directory, found.last().map_or(0, |newest| newest.bytes))?;
+    files::check_disk(directory, found.last().map_or(0, |newest| newest.bytes))?;
     let destination = Destination::Directory {
         directory: directory.to_owned(),
         base: BASE.to_owned(),

@@ -1,6 +1,7 @@
 //! `coracle snapshot`: backs up and restores the cluster.
 
 mod confirm;
+mod destination;
 mod list;
 mod restore;
 mod save;

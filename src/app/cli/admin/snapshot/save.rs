@@ -1,5 +1,6 @@
 //! `coracle snapshot save`.
 
+use super::destination;
 use crate::admin::up::node_args::parse_file_name;
 use coracle_client::Client;
 use coracle_kubectl::Outcome;
@@ -7,7 +8,6 @@ use coracle_kubectl::connect::{ClientArgs, get};
 use coracle_snapshots::{BackupError, LOCK_HEADER, SnapshotHeader, SnapshotKey};
 use futures::TryStreamExt;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use tokio_util::io::{StreamReader, SyncIoBridge};
@@ -15,8 +15,7 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 /// Attempts to save a snapshot: a cluster with many writes may outrun a slow reader.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Where systems mount sticks.
-const MOUNT_DIRECTORIES: [&str; 3] = ["/media", "/mnt", "/run/media"];
+const DEFAULT_NAME: &str = "on-demand";
 
 #[derive(Debug, clap::Args)]
 pub struct SaveArgs {
@@ -27,16 +26,24 @@ pub struct SaveArgs {
     /// [default: encrypt it with the server's --secrets-key, if there is one].
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Prefix of the file's name, if PATH is a directory.
-    #[arg(long, value_name = "NAME", default_value = "on-demand", value_parser = parse_file_name)]
-    name: String,
+    /// Prefix of the file's name, if PATH is a directory [default: on-demand].
+    #[arg(long, value_name = "NAME", value_parser = parse_file_name)]
+    name: Option<String>,
+    /// Save it even if PATH is below a mount point without its disk.
+    #[arg(long)]
+    force: bool,
 }
 
 pub async fn run(args: SaveArgs, client: ClientArgs) -> Outcome {
     let lock = super::snapshot_lock(args.passphrase_file.as_ref())?;
     let lock = SnapshotKey::or_secrets_key(lock.as_ref())?;
     let destination = if let Some(path) = args.path {
-        check_destination(&path)?;
+        destination::check_exists(&path)?;
+        anyhow::ensure!(
+            args.name.is_none() || path.is_dir(),
+            "--name needs a directory, and {} is none",
+            path.display()
+        );
         path
     } else {
         anyhow::ensure!(
@@ -48,13 +55,16 @@ pub async fn run(args: SaveArgs, client: ClientArgs) -> Outcome {
         create_directory(&directory)?;
         directory
     };
+    destination::check_mounted(&destination, &client.data_dir, args.force)?;
+
+    let name = args.name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
     let session = client.connect()?;
     let mut attempt = 1;
     let Saved { head, path, lock } = loop {
         match save(
             &session.client,
             destination.clone(),
-            args.name.clone(),
+            name.clone(),
             lock.clone(),
         )
         .await
@@ -81,29 +91,6 @@ pub async fn run(args: SaveArgs, client: ClientArgs) -> Outcome {
         );
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Refuses a path that was probably meant to be on a stick that is not mounted.
-fn check_destination(path: &Path) -> Result<(), anyhow::Error> {
-    let absolute = std::path::absolute(path)?;
-    let is_mount_point = MOUNT_DIRECTORIES
-        .iter()
-        .any(|directory| absolute.starts_with(directory))
-        && path.extension().is_none();
-    let is_directory = path.as_os_str().as_encoded_bytes().ends_with(b"/");
-    let parent = absolute.parent().unwrap_or(&absolute);
-    let device = |path: &Path| std::fs::metadata(path).map(|found| found.dev()).ok();
-    let missing = if is_directory || is_mount_point && device(parent) == device(Path::new("/")) {
-        &absolute
-    } else {
-        parent
-    };
-    anyhow::ensure!(
-        missing.try_exists()?,
-        "the directory {} does not exist; if it is on a stick or a share, mount that, and otherwise create it",
-        missing.display()
-    );
-    Ok(())
 }
 
 fn create_directory(directory: &Path) -> io::Result<()> {

@@ -1,0 +1,113 @@
+//! Notices that a snapshot would land on the node's own disk, because the intended one is not mounted.
+
+use super::BackupError;
+use coracle_host::mounts::{self, Mount};
+use std::io;
+use std::path::{Path, PathBuf};
+
+const FSTAB: &str = "/etc/fstab";
+/// Where systems mount sticks and shares.
+const MOUNT_DIRECTORIES: [&str; 3] = ["/media", "/mnt", "/run/media"];
+
+/// The host's mounts, and where it expects some.
+pub struct MountPoints {
+    fstab: Vec<u8>,
+    mounts: Vec<Mount>,
+    /// Where earlier snapshots have found a disk.
+    known: Vec<PathBuf>,
+    data_dir: PathBuf,
+}
+
+impl MountPoints {
+    pub fn read(data_dir: &Path, known: Vec<PathBuf>) -> Result<MountPoints, BackupError> {
+        let fstab = match std::fs::read(FSTAB) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            text => text.map_err(BackupError::file(Path::new(FSTAB)))?,
+        };
+        Ok(MountPoints {
+            fstab,
+            mounts: mounts::read().map_err(BackupError::file(Path::new("/proc")))?,
+            known,
+            data_dir: resolve(data_dir),
+        })
+    }
+
+    /// The mount point of the file system that has `path`.
+    pub fn containing(&self, path: &Path) -> Option<&Path> {
+        mounts::containing(&self.mounts, &resolve(path)).map(|mount| mount.point.as_path())
+    }
+
+    /// The directory above `path` that should have a disk, and has none.
+    pub fn unmounted(&self, path: &Path) -> Option<PathBuf> {
+        let path = resolve(path);
+        let actual = self.containing(&path).unwrap_or(Path::new("/"));
+        let is_missing = |point: &&Path| path.starts_with(point) && !actual.starts_with(point);
+
+        let listed = mounts::missing(&self.fstab, &self.mounts, &path);
+        let known = self.known.iter().map(PathBuf::as_path).find(is_missing);
+        let usual = MOUNT_DIRECTORIES.iter().map(Path::new).find(is_missing);
+        let usual = usual.map(|parent| {
+            let depth = parent.components().count() + 1;
+            path.components().take(depth).collect()
+        });
+
+        // A running node shows that its own directory is where it belongs.
+        let is_own =
+            |point: &PathBuf| path.starts_with(&self.data_dir) && self.data_dir.starts_with(point);
+        [listed, known.map(Path::to_owned), usual]
+            .into_iter()
+            .flatten()
+            .find(|point| !is_own(point))
+    }
+}
+
+/// Refuses a node's snapshot directory that is a mount point, or a link to one, without its disk.
+pub fn check_mounted(directory: &Path) -> Result<(), BackupError> {
+    let data_dir = directory.parent().unwrap_or(directory);
+    match MountPoints::read(data_dir, Vec::new())?.unmounted(directory) {
+        Some(point) => Err(BackupError::NotMounted { point }),
+        None => Ok(()),
+    }
+}
+
+/// The absolute path, with the links of its existing part followed.
+fn resolve(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let resolved = path.ancestors().find_map(|above| {
+        let rest = path.strip_prefix(above).ok()?;
+        Some(above.canonicalize().ok()?.join(rest))
+    });
+    resolved.unwrap_or(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mount_point_without_its_disk_is_found() {
+        let host = MountPoints {
+            fstab: b"/dev/a /disks/nas ext4\n/dev/b /disks/ssd ext4\n".to_vec(),
+            mounts: mounts::parse(
+                b"1 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
+                  2 1 8:2 / /disks/ssd rw - ext4 /dev/b rw\n\
+                  3 1 8:3 / /media/pi/STICK rw - vfat /dev/c rw\n",
+            ),
+            known: ["/disks/usb", "/disks/ssd"].map(PathBuf::from).to_vec(),
+            data_dir: "/media/plain/coracle".into(),
+        };
+        for (path, expected) in [
+            ("/disks/nas/daily/file", Some("/disks/nas")),
+            ("/disks/usb", Some("/disks/usb")),
+            ("/media/stick/cluster.snapshot", Some("/media/stick")),
+            ("/media/plain/elsewhere", Some("/media/plain")),
+            ("/media/plain/coracle/snapshots", None),
+            ("/media/pi/STICK/file", None),
+            ("/disks/ssd/file", None),
+            ("/disks/other", None),
+        ] {
+            let found = host.unmounted(Path::new(path));
+            assert_eq!(found.as_deref(), expected.map(Path::new), "{path}");
+        }
+    }
+}
