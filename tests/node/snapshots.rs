@@ -391,5 +391,8 @@ fn are_taken_by_schedule_and_for_administrators() {
 
     // This comes last, because the default schedule may be due at any moment.
     schedule(&["--retention", "3"]).must_say("\"0 */12 * * *\" (UTC)");
-    schedule(&["--off"]).must();
+    schedule(&["--time-zone=Europe/Berlin"])
+        .must_say("time-zone: (none) -> Europe/Berlin\nEvery")
+        .must_say("keeps the newest 3");
+    schedule(&["--off"]).must_say("retention: 3 -> (none)");
 }

@@ -31,7 +31,7 @@ enum SnapshotVerb {
     /// Make this rehearsal or fork the real cluster. The nodes of the original cluster, or of a fork, give up their stores
     /// and follow it.
     Confirm,
-    /// Set the schedule for automatic snapshots on every server; without flags, show it.
+    /// Set the schedule for automatic snapshots on every server; without flags, show it. Omitted options keep their values.
     Schedule(schedule::ScheduleArgs),
 }
 

@@ -1,5 +1,6 @@
 //! `coracle snapshot schedule`: edits the Secret with the schedule that all servers follow.
 
+use crate::admin::setting_changes::SettingChanges;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coracle_client::Client;
@@ -8,7 +9,7 @@ use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::{FieldsMut, text};
 use coracle_snapshots::{
-    RETENTION, SCHEDULE, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule,
+    RETENTION, SCHEDULE, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule, SnapshotKey,
 };
 use http::Method;
 use jiff::Timestamp;
@@ -31,10 +32,10 @@ pub struct ScheduleArgs {
     /// it.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Stop encrypting snapshots.
+    /// Stop encrypting snapshots with a passphrase.
     #[arg(long, conflicts_with = "passphrase_file")]
     no_passphrase: bool,
-    /// Turn automatic snapshots off. Existing snapshots are kept.
+    /// Turn automatic snapshots off. Existing snapshots are kept, and the settings are forgotten.
     #[arg(long, conflicts_with_all = ["cron", "retention", "time_zone", "passphrase_file", "no_passphrase", "output"])]
     off: bool,
     #[command(flatten)]
@@ -53,14 +54,15 @@ pub async fn run(args: ScheduleArgs, client: ClientArgs) -> Outcome {
         Err(error) if error.is_not_found() => None,
         Err(error) => return Err(error.into()),
     };
+    let fields = present.as_ref().map(fields).unwrap_or_default();
     if args.off {
         if present.is_some() {
             client.send_value(Method::DELETE, &path, None).await?;
         }
+        changes(&fields, &Fields::new()).print();
         println!("Automatic snapshots are off.");
         return Ok(ExitCode::SUCCESS);
     }
-    let fields = present.as_ref().map(fields).unwrap_or_default();
     let is_query = args.cron.is_none()
         && args.retention.is_none()
         && args.time_zone.is_none()
@@ -76,10 +78,36 @@ pub async fn run(args: ScheduleArgs, client: ClientArgs) -> Outcome {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let fields = merge_settings(fields, &args)?;
-    write(&client, &secrets, present, &fields).await?;
-    show(&fields, args.output);
+
+    let merged = merge_settings(fields.clone(), &args)?;
+    // A write restarts the schedule, which would skip a snapshot that is due.
+    if merged != fields {
+        write(&client, &secrets, present, &merged).await?;
+    }
+    if args.output.is_json() {
+        eprint!("{}", changes(&fields, &merged));
+    } else {
+        changes(&fields, &merged).print();
+    }
+    show(&merged, args.output);
     Ok(ExitCode::SUCCESS)
+}
+
+fn changes(old: &Fields, new: &Fields) -> SettingChanges {
+    let both = |key: &str| [old, new].map(|fields| fields.get(key).and_then(Value::as_str));
+    let mut changes = SettingChanges::default();
+    for (name, key) in [
+        ("schedule", "schedule"),
+        ("time-zone", "timeZone"),
+        ("retention", "retention"),
+    ] {
+        let [old, new] = both(key);
+        changes.value(name, old, new);
+    }
+
+    let [old, new] = both("lock");
+    changes.secret("passphrase", old, new);
+    changes
 }
 
 fn fields(secret: &Value) -> Fields {
@@ -114,6 +142,13 @@ fn merge_settings(mut fields: Fields, args: &ScheduleArgs) -> Result<Fields, any
         fields.remove("lock");
     }
     let field = |name: &str| fields.get(name).and_then(Value::as_str);
+    let is_intact = |json: &str| {
+        serde_json::from_str::<SnapshotKey>(json).is_ok_and(|lock| lock.cipher().is_some())
+    };
+    anyhow::ensure!(
+        field("lock").is_none_or(is_intact),
+        "the schedule's encryption key is damaged; pass --passphrase-file or --no-passphrase"
+    );
     Schedule::new(
         field("schedule").unwrap_or_default(),
         field("timeZone"),
