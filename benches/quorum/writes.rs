@@ -111,9 +111,8 @@ fn cluster_on(build: &Build, cards: &[Card]) -> Lab {
     }
 
     lab.nodes[0].up();
-    let token = lab.token(&[]);
     for node in 1..cards.len() {
-        lab.join(node, 0, &token, "server");
+        lab.join(node, 0, &lab.token(&[]), "server");
         lab.await_ready(node);
     }
     lab

@@ -215,7 +215,7 @@ impl Cluster {
     }
 
     fn join(&mut self, nodes: usize) {
-        let token = self.lab.token(&[]);
+        let token = self.lab.token(&["--role=agent"]);
         for number in SERVERS..nodes {
             self.lab.add_node();
             self.lab.nodes[number].own_mounts = Some(AGENT_MOUNTS);

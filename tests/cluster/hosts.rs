@@ -108,7 +108,7 @@ fn addresses_and_resolvers_come_late_and_change() {
     shell(&lab, 0, "curl -sk --max-time 9 https://10.43.0.1/livez").must();
 
     // The second agent joins at the first.
-    let token = lab.token(&[]);
+    let token = lab.token(&["--role=agent"]);
     for number in [1, 2] {
         lab.add_node();
         let through = format!("--join=https://{}:6443", lab.address(number - 1));

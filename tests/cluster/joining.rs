@@ -104,8 +104,8 @@ fn invalid_tokens_are_refused() {
         node.options = vec![server, format!("--token={token}"), format!("--role={role}")];
         run(&mut node.up_command()).must_fail_with(message);
     }
-    // A token for a single use: the next node is refused.
-    let single = lab.token(&["--uses=1"]);
+    // A plain token has a single use: the next node is refused.
+    let single = lab.token(&[]);
     lab.join(1, 0, &single, "agent");
     lab.await_ready(1);
     lab.add_node();
@@ -116,6 +116,8 @@ fn invalid_tokens_are_refused() {
         "--role=agent".to_owned(),
     ];
     run(&mut lab.nodes[2].up_command()).must_fail_with("has no uses left (--uses=1)");
+    lab.nodes[2].options.pop();
+    run(&mut lab.nodes[2].up_command()).must_fail_with("allows the role agent");
     let listed = lab.nodes[0].coracle(&["token", "list"]).must().stdout;
     assert!(listed.contains("1 of 1"), "{listed}");
     // The API stores a hash of the token's secret, not the token.

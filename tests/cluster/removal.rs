@@ -157,8 +157,7 @@ fn stolen_copies_of_removed_nodes_have_no_access() {
         .coracle(&["snapshot", "save", &snapshot])
         .must();
     let rest = [0, 1, honest];
-    let used = join_tokens(&lab, 0).remove(0);
-    lab.token(&[]);
+    let tokens_before = join_tokens(&lab, 0).len();
 
     // An agent. Its credentials are valid everywhere until it is removed.
     let copy = start_stolen_copy(&mut lab, agent);
@@ -180,8 +179,9 @@ fn stolen_copies_of_removed_nodes_have_no_access() {
         removed.stdout
     );
     assert!(!removed.stdout.contains("of-others"), "{}", removed.stdout);
-    let left = join_tokens(&lab, 1);
-    assert!(left.len() == 1 && !left.contains(&used), "{left:?}");
+    assert_eq!(join_tokens(&lab, 1).len(), tokens_before - 1);
+    let left = lab.nodes[1].coracle(&["token", "list"]).must().stdout;
+    assert!(!left.contains("agent"), "{left}");
     let pod = lab.nodes[1].kubectl(&["get", "pod", &format!("pod-{agent}")]);
     pod.must_fail_with("NotFound");
 

@@ -55,7 +55,15 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
 
     restore(&lab, new, &snapshot, &["--confirm", "--stolen=typo"])
         .must_fail_with("has no node typo");
-    restore(&lab, new, &snapshot, &["--confirm"])
+    let keep = "--revoke-tokens=false";
+    restore(
+        &lab,
+        new,
+        &snapshot,
+        &["--confirm", keep, "--new-authority"],
+    )
+    .must_fail_with("leave out");
+    restore(&lab, new, &snapshot, &["--confirm", keep])
         .must_say("Warning")
         .must_say("Device phone is signed out")
         .must_say(&format!("node {server} (server)"))

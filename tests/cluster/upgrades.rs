@@ -24,7 +24,7 @@ fn an_agent_and_a_witness_are_upgraded_and_servers_take_turns() {
     let directory = tempfile::tempdir().unwrap();
     let mut lab = Lab::new();
     lab.start_first_server();
-    let token = lab.token(&[]);
+    let token = lab.token(&["--uses=2"]);
     for (number, role) in [(SERVER, "server"), (AGENT, "agent")] {
         lab.add_node();
         lab.nodes[number].binary = Some(install(directory.path(), role, &program()));

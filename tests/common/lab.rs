@@ -142,11 +142,17 @@ impl Lab {
 
     /// Joins nodes until the cluster has this many.
     pub fn join_nodes(&mut self, servers: usize, agents: usize) {
-        let token = self.token(&[]);
-        for number in 1..servers + agents {
-            self.add_node();
-            let role = if number < servers { "server" } else { "agent" };
-            self.join(number, 0, &token, role);
+        // They join at the same time, and a token that an agent has used admits no server.
+        for (role, numbers) in [("server", 1..servers), ("agent", servers..servers + agents)] {
+            if numbers.is_empty() {
+                continue;
+            }
+            let uses = format!("--uses={}", numbers.len());
+            let token = self.token(&["--role", role, &uses]);
+            for number in numbers {
+                self.add_node();
+                self.join(number, 0, &token, role);
+            }
         }
         for number in 1..servers + agents {
             self.await_ready(number);

@@ -11,6 +11,7 @@ use super::membership::join_policy::JoinPolicy;
 use super::membership::raft_member::{follow_members, member_addresses};
 use super::membership::removal::{self, AnnouncementStatus, NodeRemover};
 use super::membership::server_discovery;
+use super::membership::token_revocation::TokenRevocation;
 use super::network::pod_networks;
 use super::network::pod_networks::PodNetworks;
 use super::pki::kubeconfig;
@@ -136,6 +137,9 @@ impl Node {
         let masters = client("system:coracle", &["system:masters"]);
         let _ = reader.set(masters.clone());
         super::membership::cluster_seed::store_tokens(&config.data_dir, &masters).await?;
+        if let Some(revocation) = TokenRevocation::find(&masters, &config.data_dir).await? {
+            self.run_until_stop("revoking join tokens", revocation.run());
+        }
         let generation = membership.mesh.generation();
         // After a recovery, before the controllers start. The leader's task tries again.
         if can_write_alone
@@ -257,7 +261,7 @@ impl Node {
         mesh.set_join_authority(Arc::new(JoinPolicy {
             client: masters.clone(),
             authority: authority.clone(),
-            pki,
+            data_dir: config.data_dir.clone(),
             mesh: mesh.clone(),
             removals: membership.removals.clone(),
             servers,

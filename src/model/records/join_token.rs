@@ -32,7 +32,7 @@ pub struct JoinToken {
     pub id: String,
     /// Verifies that a joining node has the token's secret.
     pub verifier: [u8; 32],
-    /// The most privileged role the token allows: `server`, `agent` or `witness`.
+    /// The most privileged role the token allows: `server`, `agent` or `witness`. It sinks to that of a node that uses it.
     pub role: String,
     /// Expiry time; `None`: never expires.
     pub expires: Option<Timestamp>,
@@ -54,7 +54,7 @@ pub enum AdmissionError {
     )]
     LimitReached(u32),
     #[error(
-        "the join token allows the role {allowed}, not {asked}; create another with `coracle token create --role {asked}`"
+        "the join token allows the role {allowed}, not {asked}, because it was created for that role or used by it; create another with `coracle token create --role {asked}`"
     )]
     Role { allowed: String, asked: String },
 }
@@ -148,7 +148,7 @@ impl JoinToken {
             });
         }
         if self.admitted.contains(&newcomer) {
-            return Ok(false);
+            return Ok(self.limit_to(role));
         }
         match self.uses_max {
             Some(uses) if self.admitted.len() >= uses as usize => {
@@ -161,7 +161,17 @@ impl JoinToken {
             _ => {}
         }
         self.admitted.push(newcomer);
+        self.limit_to(role);
         Ok(true)
+    }
+
+    /// A token stays on the card of a node that has used it, so it must give no more than that node has. Returns whether it changed.
+    pub fn limit_to(&mut self, role: &str) -> bool {
+        let is_lower = self.role == "server" && role != "server";
+        if is_lower {
+            role.clone_into(&mut self.role);
+        }
+        is_lower
     }
 }
 
@@ -201,6 +211,28 @@ mod tests {
         let mut damaged = token().write(None);
         damaged.data.as_mut().unwrap().remove(STORED);
         assert_eq!(JoinToken::read(&damaged), None);
+    }
+
+    #[test]
+    fn a_token_on_the_card_of_an_agent_or_witness_admits_no_server() {
+        let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
+        for role in ["agent", "witness"] {
+            let mut shared = JoinToken {
+                role: "server".to_owned(),
+                uses_max: None,
+                admitted: Vec::new(),
+                ..token()
+            };
+            assert_eq!(shared.admit(1, "server", now), Ok(true));
+            assert_eq!(shared.admit(2, role, now), Ok(true));
+
+            // Not even as the retry of the same node.
+            for newcomer in [2, 3] {
+                let refused = shared.admit(newcomer, "server", now);
+                assert!(matches!(refused, Err(AdmissionError::Role { .. })));
+            }
+            assert_eq!(shared.admit(3, role, now), Ok(true));
+        }
     }
 
     #[test]

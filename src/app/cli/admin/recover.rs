@@ -1,7 +1,7 @@
 //! `coracle recover`: makes this node the only voter after the majority of the voters is lost for good.
 
 use super::host;
-use super::up::node_args;
+use super::up::{log_to_stderr, node_args};
 use anyhow::Context;
 use coracle_kubectl::Outcome;
 use std::path::Path;
@@ -12,6 +12,9 @@ pub struct RecoverArgs {
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
+    /// Revoke all join tokens, because this server may have missed a revocation. `--revoke-tokens=false` keeps them.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
+    revoke_tokens: bool,
     /// Firmware profile [default: the one for this board].
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
@@ -19,6 +22,7 @@ pub struct RecoverArgs {
 
 pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
     host::require_root("recover")?;
+    log_to_stderr("warn");
     let store = data_dir.join("store");
     let has_store = store.try_exists();
     anyhow::ensure!(
@@ -32,7 +36,7 @@ pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
     }
     coracle_host::wait_until_unlocked(data_dir);
     coracle_node::data_dir::prepare(data_dir)?;
-    let recovered = coracle_node::generation::recover(data_dir, &profile.store)
+    let recovered = coracle_node::generation::recover(data_dir, &profile.store, args.revoke_tokens)
         .await
         .with_context(|| format!("cannot recover the store in {}", data_dir.display()))?;
     println!(
@@ -52,6 +56,16 @@ pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
         if !name.is_empty() {
             println!("Previous member: {name} ({number:016x})");
         }
+    }
+    if args.revoke_tokens {
+        println!("All join tokens are revoked. Create new ones with `coracle token create`.");
+    }
+    if coracle_node::generation::is_rehearsal(data_dir)? {
+        println!(
+            "Start the node with `coracle up`. It was removed from its cluster, or a rehearsal, so it runs as a rehearsal \
+             until `coracle snapshot confirm`."
+        );
+        return Ok(ExitCode::SUCCESS);
     }
     println!(
         "Start the node with `coracle up`. The other servers follow when they return: they save their stores as \

@@ -4,6 +4,7 @@
 
 use super::{FILE, GenerationRecord, config_map, ending};
 use crate::data_dir::private_file;
+use crate::membership::token_revocation;
 use crate::pki::AUTHORITY;
 use crate::{ClusterConfig, SnapshotAccess};
 use anyhow::Context;
@@ -26,16 +27,18 @@ use std::sync::Arc;
 pub async fn recover(
     data_dir: &Path,
     profile: &StoreProfile,
+    revokes_tokens: bool,
 ) -> Result<RecoveryResult, anyhow::Error> {
     let _lock = lock_directory(data_dir)?;
     resume_restore(data_dir)?;
-    recover_locked(data_dir, profile).await
+    recover_locked(data_dir, profile, revokes_tokens).await
 }
 
 /// A repetition counts as another generation, because it may raise the revision again.
 async fn recover_locked(
     data_dir: &Path,
     profile: &StoreProfile,
+    revokes_tokens: bool,
 ) -> Result<RecoveryResult, anyhow::Error> {
     let store = data_dir.join("store");
     let mut record = GenerationRecord::read(data_dir)?;
@@ -48,7 +51,12 @@ async fn recover_locked(
     };
 
     record.recovering = Some(next.clone());
-    let note = || record.write(data_dir).map_err(std::io::Error::other);
+    let note = || {
+        if revokes_tokens {
+            token_revocation::request(data_dir)?;
+        }
+        record.write(data_dir).map_err(std::io::Error::other)
+    };
     let recovered =
         coracle_raft::recover(Arc::new(StdDisk), &store, profile, REVISION_BUMP, note).await?;
     // It has the objects as they were. A full disk must not prevent the recovery.
@@ -69,7 +77,8 @@ pub(crate) async fn resume(data_dir: &Path, profile: &StoreProfile) -> Result<()
 
     if GenerationRecord::read(data_dir)?.recovering.is_some() {
         tracing::warn!("completing an interrupted recovery");
-        recover_locked(data_dir, profile)
+        // The command has requested the revocation of tokens already.
+        recover_locked(data_dir, profile, false)
             .await
             .context("cannot complete the interrupted recovery")?;
     }

@@ -27,6 +27,11 @@ pub(crate) const FILE: &str = "generation.json";
 /// The admin API's path for `coracle snapshot confirm`.
 pub const CONFIRM_PATH: &str = "/coracle/generation/confirm";
 
+/// Whether the stopped node in `data_dir` starts as a rehearsal.
+pub fn is_rehearsal(data_dir: &Path) -> Result<bool, anyhow::Error> {
+    Ok(GenerationRecord::read(data_dir)?.current.is_unconfirmed())
+}
+
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GenerationRecord {
     pub current: Generation,

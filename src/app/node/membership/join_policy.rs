@@ -1,12 +1,13 @@
 //! A server's decision on join requests: checks the token and the node's name.
 
 use super::removal::RemovedNodesList;
+use super::token_revocation;
 use super::{CLUSTER_CIDR, GENERATION, OVERLAY, POD_CIDR, SERVICE_CIDR};
 use crate::network::pod_networks;
 use crate::network::ranges::ClusterRanges;
 use crate::pki::kubeconfig::API_NAMES;
-use coracle_client::{Client, ClientError};
-use coracle_mesh::identity::{AUTHORITY_FILES, Authority, NodeSubject, collect_keys};
+use coracle_client::{Client, ClientError, ListParams};
+use coracle_mesh::identity::{AUTHORITY_FILES, Authority, NodeSubject, collect_keys, pki_dir};
 use coracle_mesh::join::{JoinAuthority, JoinClaim, JoinResponse, MemberAddresses, Role};
 use coracle_mesh::time_floor::UnixSeconds;
 use coracle_mesh::{Mesh, PeerId, Reason, Refusal};
@@ -46,7 +47,7 @@ pub struct JoinPolicy {
     /// Reads tokens and nodes, and records tokens' uses.
     pub client: Client,
     pub authority: Arc<Authority>,
-    pub pki: PathBuf,
+    pub data_dir: PathBuf,
     pub mesh: Mesh,
     pub removals: RemovedNodesList,
     /// The servers to tell the new node about, including this one.
@@ -102,9 +103,8 @@ impl JoinPolicy {
             settings.insert(OVERLAY.to_owned(), self.overlay.to_string());
         }
         let keys = match role {
-            Role::Server => {
-                collect_keys(&self.pki, &SHARED_KEYS).map_err(|error| failed(&error))?
-            }
+            Role::Server => collect_keys(&pki_dir(&self.data_dir), &SHARED_KEYS)
+                .map_err(|error| failed(&error))?,
             Role::Agent | Role::Witness => BTreeMap::new(),
         };
         self.use_token(&claim).await?;
@@ -129,6 +129,10 @@ impl JoinPolicy {
             let message = "the token is invalid: revoked, expired or incomplete; create a new one with `coracle token create`";
             Refusal::new(Reason::Forbidden, message)
         };
+        if token_revocation::is_requested(&self.data_dir).unwrap_or(true) {
+            let message = "the join tokens from before the recovery are being revoked; try again";
+            return Err(Refusal::new(Reason::Busy, message));
+        }
         let secret: Secret = match self.client.get(Some(NAMESPACE), &name).await {
             Ok(secret) => secret,
             Err(error) if error.is_not_found() => return Err(unknown()),
@@ -139,11 +143,44 @@ impl JoinPolicy {
         if !claim.proves(&stored) {
             return Err(unknown());
         }
+        if claim.ask.role == Role::Server
+            && let Some(lower) = self.lower_role_among(&token.admitted).await?
+        {
+            token.limit_to(&lower.to_string());
+        }
         match token.admit(claim.id.0, &role, self.now()) {
             Ok(true) => Ok(Some(token.write(secret.metadata.resource_version))),
             Ok(false) => Ok(None),
             Err(refusal) => Err(Refusal::new(Reason::Forbidden, refusal.to_string())),
         }
+    }
+
+    /// The role of an agent or a witness among these nodes. A token that they have used with 0.4.0 does not record it.
+    async fn lower_role_among(&self, admitted: &[u64]) -> Result<Option<Role>, Refusal> {
+        if admitted.is_empty() {
+            return Ok(None);
+        }
+        let members = (self.servers)();
+        if members
+            .iter()
+            .any(|member| !member.server && admitted.contains(&member.id.0))
+        {
+            return Ok(Some(Role::Witness));
+        }
+
+        let agents = ListParams {
+            label_selector: Some("!node-role.kubernetes.io/control-plane".to_owned()),
+            ..ListParams::default()
+        };
+        let listed = self.client.list::<Node>(None, &agents).await;
+        let (agents, _) = listed.map_err(|error| busy(&error))?;
+        let mut keys = agents.iter().filter_map(|agent| {
+            let key = agent.metadata.annotations.as_ref()?.get(KEY_ANNOTATION)?;
+            u64::from_str_radix(key, 16).ok()
+        });
+        Ok(keys
+            .any(|key| admitted.contains(&key))
+            .then_some(Role::Agent))
     }
 
     /// Records the token's use.

@@ -12,6 +12,7 @@ pub(crate) mod raft_member;
 pub(crate) mod removal;
 pub(crate) mod server_discovery;
 pub(crate) mod server_name;
+pub(crate) mod token_revocation;
 
 use super::data_dir::{self, host_record};
 use super::generation::{self, GenerationRecord, transition};

@@ -17,9 +17,8 @@ Warning: a snapshot does not know what was removed or revoked after it. The rest
 the snapshot's certificate authority, also those of witnesses and of nodes that joined later.
 ";
 const REMEDY: &str = "\
-If a board was lost or a token revoked since, repeat this command before you start the node, with --force and:
+If a board was lost since, repeat this command before you start the node, with --force and:
   --stolen NODE     to remove a node of the snapshot
-  --revoke-tokens   to revoke all join tokens
   --new-authority   to accept no node, kubeconfig or token of the old cluster
 ";
 
@@ -42,8 +41,9 @@ pub struct RestoreArgs {
     /// this includes --new-authority.
     #[arg(long, value_name = "NODE")]
     stolen: Vec<String>,
-    /// Revoke all join tokens of the snapshot.
-    #[arg(long)]
+    /// Revoke all join tokens of the snapshot, because it does not know which were used or revoked since.
+    /// `--revoke-tokens=false` keeps them.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
     revoke_tokens: bool,
     /// Replace the cluster's certificate authority and the key that signs service account tokens. No node, kubeconfig or
     /// token of the old cluster is accepted.
@@ -80,7 +80,8 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
             args.path.display(),
             head.revision
         );
-        print!("{}", access_list(&access, Timestamp::now()));
+        let condition = ", only with --revoke-tokens=false";
+        print!("{}", access_list(&access, Timestamp::now(), condition));
         return Ok(ExitCode::SUCCESS);
     }
     let profile = node_args::profile(args.profile.as_deref())?;
@@ -98,7 +99,12 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         _ => None,
     };
     let plan = RestorePlan::new(data_dir, &head, &access, purpose)?;
+    let had_tokens = !access.tokens.is_empty();
     let amendments = access.revoke(&revocations, data_dir)?;
+    anyhow::ensure!(
+        revocations.join_tokens || !access.has_new_authority,
+        "nothing was restored: no join token works with a new certificate authority; leave out --revoke-tokens=false"
+    );
     let amendments = plan.amend(amendments, &access);
     coracle_node::data_dir::private_directory::make_private(data_dir)?;
     let restored = coracle_snapshots::restore(
@@ -140,6 +146,14 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     for name in &revocations.stolen {
         println!("Node {name} is removed.");
     }
+    if had_tokens && revocations.join_tokens {
+        println!("All join tokens are revoked. Create new ones with `coracle token create`.");
+    }
+    print_next_steps(&access, &plan);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_next_steps(access: &SnapshotAccess, plan: &RestorePlan<'_>) {
     for name in &access.devices {
         println!(
             "Device {name} is signed out: `coracle console --device {name}` makes a new link."
@@ -151,10 +165,10 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
              kubeconfig with `coracle kubeconfig` and create new join tokens."
         );
     } else {
-        let list = access_list(&access, Timestamp::now());
+        let list = access_list(access, Timestamp::now(), "");
         print!("{WARNING}{list}{REMEDY}");
     }
-    print_hub_advice(&access);
+    print_hub_advice(access);
     println!("Start the node with `coracle up`.");
     if plan.is_rehearsal() {
         println!(
@@ -166,7 +180,6 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
             "The other nodes follow by themselves and keep their volumes. Servers first save their stores as snapshots."
         );
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// The restored store must not leave its keys on the disk in plain text, where the present one encrypts them.
@@ -250,7 +263,7 @@ fn print_hub_advice(access: &SnapshotAccess) {
 }
 
 /// The nodes and join tokens that a cluster restored from the snapshot accepts.
-fn access_list(access: &SnapshotAccess, now: Timestamp) -> String {
+fn access_list(access: &SnapshotAccess, now: Timestamp, token_condition: &str) -> String {
     let nodes = access.nodes.iter();
     let nodes = nodes.map(|(name, (role, _))| format!("  node {name} ({role})\n"));
     let tokens = access
@@ -259,7 +272,7 @@ fn access_list(access: &SnapshotAccess, now: Timestamp) -> String {
         .filter(|token| !token.is_expired(now));
     let tokens = tokens.map(|token| {
         format!(
-            "  join token {} ({})\n",
+            "  join token {} ({}){token_condition}\n",
             token.id,
             token.role.escape_debug()
         )

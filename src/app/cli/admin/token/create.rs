@@ -21,11 +21,11 @@ pub struct CreateArgs {
     /// How long the token is valid, such as `24h` or `30m`; `0` means forever.
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_ttl)]
     ttl: SignedDuration,
-    /// How many nodes may join with it [default: any number].
+    /// How many nodes may join with it [default: 1, and any number with --role agent].
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=USES_MAX))]
     uses: Option<u32>,
     /// Highest role that a node can get with it. Servers hold all data and the cluster's keys and may vote; a witness
-    /// only votes.
+    /// only votes. Once an agent or a witness has used the token, it admits only that role.
     #[arg(long, value_name = "ROLE", default_value = "server", value_parser = ["server", "agent", "witness"])]
     role: String,
     /// Description of the token's purpose.
@@ -67,7 +67,7 @@ impl CreateArgs {
             expires: (!self.ttl.is_zero())
                 .then(|| now.checked_add(self.ttl))
                 .transpose()?,
-            uses_max: self.uses,
+            uses_max: self.uses.or((self.role != "agent").then_some(1)),
             admitted: Vec::new(),
             description: self.description.clone(),
         };
