@@ -56,11 +56,21 @@ fn a_good_binary_is_taken_and_a_bad_one_is_not() {
         node.coracle(&["upgrade", &binary, &data_dir, &timeout])
     };
 
+    // Without a snapshot there is no upgrade.
+    let snapshots = node.data_dir().join("snapshots");
+    std::fs::write(&snapshots, "").unwrap();
+    upgrade(&node, Path::new(env!("CARGO_BIN_EXE_coracle")), "2m")
+        .must_fail_with("cannot save the snapshot before the upgrade");
+    assert_eq!(inode(), old);
+    std::fs::remove_file(&snapshots).unwrap();
+    let count_snapshots = || std::fs::read_dir(&snapshots).unwrap().count();
+
     // Upgrade to a copy of the same binary.
     upgrade(&node, Path::new(env!("CARGO_BIN_EXE_coracle")), "2m")
         .must_say("the node is ready with v");
     assert_eq!(identity(&node), before);
     assert_ne!(inode(), old);
+    assert_eq!(count_snapshots(), 1);
     let previous = directory.path().join("coracle.previous");
     assert_eq!(
         std::fs::metadata(&previous).unwrap().ino(),
@@ -131,6 +141,7 @@ fn a_good_binary_is_taken_and_a_bad_one_is_not() {
     assert!(!directory.path().join("coracle.new").exists());
     assert_eq!(identity(&node), before);
 
+    assert_eq!(count_snapshots(), 3);
     assert_eq!(node.pid(), process);
     node.coracle(&["version"]).must_say("Server Version: v");
     node.reset().must();

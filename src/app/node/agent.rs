@@ -99,6 +99,10 @@ impl Node {
         }
         self.forward_kubelet_port(config.kubelet_listen, servers.clone());
         let transport = transport_to_servers(&membership.identity, servers)?;
+        if membership.mesh.generation().is_unconfirmed() {
+            let client = Client::new(transport.clone());
+            super::upgrade::start_unconfirmed_agent(&config.data_dir, client).await?;
+        }
         let client = self
             .transport_with_replica(&config, transport.clone(), membership.mesh.clone())
             .await?;

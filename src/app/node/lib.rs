@@ -24,6 +24,7 @@ mod restart;
 mod server;
 mod stop;
 mod transport;
+mod upgrade;
 mod witness;
 
 use coracle_client::Client;

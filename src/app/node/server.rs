@@ -59,6 +59,10 @@ impl Node {
         // Raft may wait for the other servers, which refuse an expired certificate.
         let renewal = self.renew_own_certificate(&membership, &authority);
         let raft = self.open_raft(&config, &membership).await?;
+        if let Err(refusal) = super::upgrade::start_server(&config.data_dir, &raft.store).await {
+            raft.close().await;
+            return Err(refusal);
+        }
         self.clock.set_raft(Some(raft.control()));
         let (store, writer) = (raft.store.clone(), raft.writer.clone());
         let listener = bind(config.listen)?;

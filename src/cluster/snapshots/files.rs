@@ -237,6 +237,16 @@ pub fn list(directory: &Path) -> Result<Vec<SnapshotEntry>, BackupError> {
     Ok(found)
 }
 
+/// Only the snapshots whose names a [`Destination::Directory`] with this base and node has chosen.
+pub fn named(mut found: Vec<SnapshotEntry>, base: &str, node: &str) -> Vec<SnapshotEntry> {
+    let start = format!("{base}-{node}-");
+    found.retain(|snapshot| {
+        let rest = snapshot.name.strip_prefix(&start);
+        rest.is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
+    });
+    found
+}
+
 fn read_entry(path: &Path, name: &str) -> Option<SnapshotEntry> {
     let mut file = File::open(path).ok()?;
     let metadata = file.metadata().ok().filter(std::fs::Metadata::is_file)?;

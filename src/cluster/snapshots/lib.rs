@@ -8,6 +8,7 @@
 //!
 //! This module knows nothing of HTTP or the command line, and gets the time from its callers.
 
+mod automatic;
 mod cluster_files;
 mod error;
 mod files;
@@ -21,6 +22,7 @@ mod snapshot_key;
 #[cfg(test)]
 mod tests;
 
+pub use automatic::{before_restore, before_upgrade};
 pub use cluster_files::fingerprint;
 pub use error::BackupError;
 pub use files::{AtomicFile, Destination, SnapshotEntry, directory, list};
@@ -29,7 +31,7 @@ pub use restore::{
     Amendments, REPLACED_PREFIX, RESTORE_DIRECTORY, REVISION_BUMP, RestoreResult, inspect, restore,
     resume_restore, verify, verify_stream,
 };
-pub use save::{Source, before_restore, copy, to_file};
+pub use save::{Source, copy, to_file};
 pub use schedule::{
     RETENTION, SCHEDULE, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule,
 };

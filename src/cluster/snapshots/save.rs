@@ -1,9 +1,7 @@
 //! Writes snapshots of a running store to files or streams.
 
 use super::snapshot_file::{Reader, SnapshotHeader, Writer};
-use super::{
-    AtomicFile, BackupError, Destination, SnapshotKey, cluster_files, scheduled_snapshots,
-};
+use super::{AtomicFile, BackupError, Destination, SnapshotKey, cluster_files};
 use coracle_raft as raft;
 use coracle_store::Store;
 use jiff::Timestamp;
@@ -60,28 +58,6 @@ pub fn to_file(
         .write(&mut file, now, lock.as_ref())
         .map_err(|e| at(file.path(), e))?;
     Ok((head, file.commit()?))
-}
-
-/// Saves a store that is about to be given up. Nobody has asked for this file, so it must not expose Secrets that are
-/// otherwise protected: it gets the schedule's passphrase.
-pub fn before_restore(
-    source: &Source,
-    directory: PathBuf,
-    now: Timestamp,
-) -> Result<PathBuf, BackupError> {
-    let lock = match scheduled_snapshots::read(source) {
-        // An invalid schedule takes no snapshots, and must not prevent this one.
-        Err(BackupError::Schedule { .. }) => None,
-        schedule => schedule?.and_then(|schedule| schedule.lock),
-    };
-
-    let place = Destination::Directory {
-        directory,
-        base: "before-restore".to_owned(),
-        node: source.node.clone(),
-        created: now,
-    };
-    Ok(to_file(source, &place, now, lock.as_ref())?.1)
 }
 
 /// Copies a snapshot from a stream to the file at `place`, verifying it, and encrypting it if there is a key. `name` is

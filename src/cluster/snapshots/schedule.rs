@@ -169,13 +169,8 @@ impl Schedule {
 }
 
 /// Only the snapshots of this node's schedule; others are never removed.
-pub fn scheduled_by(mut found: Vec<SnapshotEntry>, node: &str) -> Vec<SnapshotEntry> {
-    let start = format!("{BASE}-{node}-");
-    found.retain(|snapshot| {
-        let rest = snapshot.name.strip_prefix(&start);
-        rest.is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
-    });
-    found
+pub fn scheduled_by(found: Vec<SnapshotEntry>, node: &str) -> Vec<SnapshotEntry> {
+    super::files::named(found, BASE, node)
 }
 
 #[cfg(test)]

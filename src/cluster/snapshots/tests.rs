@@ -261,6 +261,23 @@ async fn snapshots_of_the_same_second_do_not_meet() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn upgrades_keep_their_newest_snapshots_and_all_others() {
+    let node = Node::new().await;
+    let directory = directory(node.dir.path());
+    let own = directory.join("before-upgrade-boat-1");
+    let at = |second| Timestamp::from_second(second).unwrap();
+    to_file(&node.source(), &Destination::File(own.clone()), at(1), None).unwrap();
+
+    // The clock is set back before the last one.
+    let saved = [100, 200, 300, 50]
+        .map(|second| before_upgrade(&node.source(), &directory, at(second)).unwrap());
+
+    assert_eq!(saved.map(|path| path.exists()), [false, true, true, true]);
+    assert!(own.exists());
+    node.raft.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_is_interrupted_leaves_nothing() {
     let node = Node::new().await;
     let dir = tempfile::tempdir().unwrap();

@@ -22,7 +22,7 @@ pub(super) fn snapshot_writer(
     move |store| {
         let source = Source { store, pki, node };
         let saved =
-            coracle_snapshots::before_restore(&source, directory, coracle_object::clock::now());
+            coracle_snapshots::before_restore(&source, &directory, coracle_object::clock::now());
         saved.map_err(|error| EngineError(error.to_string()))
     }
 }

@@ -37,6 +37,11 @@ pub fn socket(data_dir: &Path) -> PathBuf {
     data_dir.join("upgrade.sock")
 }
 
+/// Whether this process is a new binary that the guard tests.
+pub fn is_on_trial(data_dir: &Path) -> bool {
+    std::env::var_os(SOCKET_VARIABLE).is_some_and(|named| socket(data_dir).as_os_str() == named)
+}
+
 /// Becomes the guard. Returns only if execve fails.
 pub fn become_guard(data_dir: &Path) -> anyhow::Error {
     // Works even if the binary's file was renamed.
@@ -276,6 +281,7 @@ mod tests {
             timeout_seconds: 1,
             why: String::new(),
             ready: false,
+            snapshot: None,
         };
         let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
         std::fs::write(&installed, "old").unwrap();

@@ -37,6 +37,8 @@ use tokio::time::Instant;
 const RESTART_TIMEOUT: Duration = Duration::from_mins(3);
 /// Time between checks of the record.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time for a waiting command to read a refusal.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK: &str = "upgrade.lock";
 
 pub struct Request<'r> {
@@ -96,6 +98,7 @@ pub async fn upgrade(request: &Request<'_>) -> Result<String, UpgradeError> {
         timeout_seconds: request.timeout.as_secs(),
         why: String::new(),
         ready: false,
+        snapshot: None,
     };
     record.write(data_dir)?;
     kill(Pid::from_raw(process), Signal::SIGUSR2).map_err(UpgradeError::Signal)?;
@@ -104,7 +107,41 @@ pub async fn upgrade(request: &Request<'_>) -> Result<String, UpgradeError> {
         record.version, record.timeout_seconds
     ));
 
-    await_result(data_dir, process, total_timeout(request.timeout)).await
+    let result = await_result(data_dir, process, total_timeout(request.timeout)).await;
+    if let Ok(Some(Record {
+        snapshot: Some(path),
+        ..
+    })) = Record::read(data_dir)
+    {
+        (request.report)(&format!(
+            "The snapshot from before the upgrade is {}",
+            path.display()
+        ));
+    }
+    result
+}
+
+/// Ends a requested upgrade from within the node, with a reason for the waiting command. It returns when that command has
+/// read the reason: after a trial, the guard replaces it by an exit code.
+pub async fn refuse(data_dir: &Path, why: String) -> Result<(), UpgradeError> {
+    let Some(record) = Record::read(data_dir)? else {
+        return Ok(());
+    };
+    // This comes first, because it frees space for the record.
+    let _ = std::fs::remove_file(&record.candidate);
+    let refused = Record {
+        state: State::RolledBack,
+        ready: true,
+        why,
+        ..record
+    };
+    refused.write(data_dir)?;
+
+    let until = Instant::now() + REFUSAL_TIMEOUT;
+    while matches!(lock(data_dir), Err(UpgradeError::Locked)) && Instant::now() < until {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Longest duration of the whole upgrade.

@@ -29,6 +29,9 @@ pub struct Record {
     /// Whether the node was Ready after the last step.
     #[serde(default)]
     pub ready: bool,
+    /// The snapshot that a server has saved before the trial.
+    #[serde(default)]
+    pub snapshot: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +110,7 @@ mod tests {
             timeout_seconds: 120,
             why: String::new(),
             ready: false,
+            snapshot: None,
         }
     }
 

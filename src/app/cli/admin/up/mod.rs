@@ -325,7 +325,7 @@ async fn serve(
         .map(|file| file.follow_node(&node, &name));
     let ended = tokio::select! {
         Some(never) = OptionFuture::from(status) => match never {},
-        ended = stop.next_reason(&data_dir) => Ok(ended),
+        ended = next_stop(&mut stop, &node, &data_dir) => Ok(ended),
         failed = node.failed() => failed.map(|()| StopReason::Repair),
         () = async { tokio::join!(notification, removal, memory_trim::trim_periodically()); } => Ok(StopReason::Requested),
     };
@@ -355,6 +355,16 @@ async fn serve(
         () = stop.wait() => {
             tracing::warn!("stopped immediately, without a clean shutdown");
             Ok(StopReason::Requested)
+        }
+    }
+}
+
+/// Waits for a signal that stops the node. A server that cannot save its snapshot stays out of an upgrade.
+async fn next_stop(signals: &mut StopSignals, node: &Node, data_dir: &Path) -> StopReason {
+    loop {
+        let reason = signals.next_reason(data_dir).await;
+        if reason != StopReason::Upgrade || node.prepare_upgrade().await {
+            return reason;
         }
     }
 }

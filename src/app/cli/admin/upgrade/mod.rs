@@ -33,7 +33,7 @@ pub struct UpgradeVerbArgs {
     #[arg(long, value_name = "PATH", required_unless_present = "cluster")]
     binary: Vec<PathBuf>,
     /// How long a node may take to become Ready before its old binary is restored: 10s to 1h.
-    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = parse_timeout)]
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = parse_timeout, requires = "binary")]
     timeout: Duration,
     /// Upgrade all nodes of the cluster, one after the other. Without --binary: show how far that got.
     #[arg(long)]

@@ -1,7 +1,7 @@
 //! Reports that a node is Ready to the guard of an upgrade or to the service manager (`sd_notify(3)`).
 
 use coracle_node::process::notify;
-use coracle_upgrade::node::guard::{READY, socket};
+use coracle_upgrade::node::guard::{READY, is_on_trial};
 use coracle_upgrade::node::{Record, State};
 use std::path::{Path, PathBuf};
 
@@ -20,12 +20,10 @@ impl ReadyNotifier {
             tracing::warn!("{error:#}");
             None
         });
-        let on_trial = std::env::var_os(notify::SOCKET_VARIABLE)
-            .is_some_and(|named| socket(data_dir).as_os_str() == named);
         ReadyNotifier {
             data_dir: data_dir.to_owned(),
             record,
-            on_trial,
+            on_trial: is_on_trial(data_dir),
         }
     }
 
