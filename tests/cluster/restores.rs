@@ -71,13 +71,8 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
         .must_say(&format!("join token {used}"));
     let data_dir = lab.nodes[new].data_dir();
     fs::set_permissions(&data_dir, Permissions::from_mode(0o755)).unwrap();
-    let revoked = restore(
-        &lab,
-        new,
-        &snapshot,
-        &["--confirm", "--force", "--revoke-tokens"],
-    )
-    .must();
+    let revoked = restore(&lab, new, &snapshot, &["--confirm", "--force"])
+        .must_say("join tokens are revoked");
     assert!(
         !revoked.stdout.contains("  join token"),
         "{}",
@@ -91,7 +86,7 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
         &lab,
         new,
         &snapshot,
-        &["--confirm", "--force", "--stolen", &agent],
+        &["--confirm", "--force", keep, "--stolen", &agent],
     )
     .must();
     let list = fs::read_to_string(lab.nodes[new].data_dir().join("removed-nodes.json"));
@@ -170,6 +165,7 @@ fn old_servers_follow_orders_but_no_rehearsal() {
     restore(&lab, 0, copy.to_str().unwrap(), &["--check"]).must_say("is intact");
 
     // After a recovery, one lost server is removed. Both return.
+    lab.nodes[1].coracle(&["token", "create"]).must();
     for node in &mut lab.nodes {
         node.kill_hard();
     }
@@ -178,6 +174,7 @@ fn old_servers_follow_orders_but_no_rehearsal() {
         .arg(lab.nodes[1].data_dir()))
     .must();
     lab.nodes[1].up();
+    assert!(eventually(|| join_tokens(&lab, 1).is_empty()));
     lab.nodes[1]
         .coracle(&["node", "remove", &lab.nodes[0].name])
         .must_say("default/before");
