@@ -376,7 +376,7 @@ fn are_taken_by_schedule_and_for_administrators() {
     };
     let base = format!("scheduled-{}-", node.name);
     assert!(!list().stdout.contains(&base), "it is not time yet");
-    make_snapshot_overdue(node);
+    make_snapshot_overdue(&node);
     assert!(
         eventually(|| list().stdout.contains(&base)),
         "{}",

@@ -45,11 +45,7 @@ impl MountPoints {
 
         let listed = mounts::missing(&self.fstab, &self.mounts, &path);
         let known = self.known.iter().map(PathBuf::as_path).find(is_missing);
-        let usual = MOUNT_DIRECTORIES.iter().map(Path::new).find(is_missing);
-        let usual = usual.map(|parent| {
-            let depth = parent.components().count() + 1;
-            path.components().take(depth).collect()
-        });
+        let usual = self.usual_mount_point(&path);
 
         // A running node shows that its own directory is where it belongs.
         let is_own =
@@ -58,6 +54,26 @@ impl MountPoints {
             .into_iter()
             .flatten()
             .find(|point| !is_own(point))
+    }
+
+    /// The directory in one of [`MOUNT_DIRECTORIES`] that `path` is in, unless a disk is mounted for it.
+    fn usual_mount_point(&self, path: &Path) -> Option<PathBuf> {
+        let parent = MOUNT_DIRECTORIES
+            .iter()
+            .map(Path::new)
+            .find(|parent| path.starts_with(parent))?;
+        let point: PathBuf = path
+            .components()
+            .take(parent.components().count() + 1)
+            .collect();
+
+        // Some systems keep their mount points in memory.
+        let is_subdirectory = point != parent && (point != path || point.is_dir());
+        let is_disk = |mount: &Mount| {
+            let only_has_points = mount.point == parent && mount.kind == "tmpfs" && is_subdirectory;
+            mount.point.starts_with(parent) && !only_has_points
+        };
+        (!mounts::containing(&self.mounts, path).is_some_and(is_disk)).then_some(point)
     }
 }
 
@@ -91,6 +107,7 @@ mod tests {
             mounts: mounts::parse(
                 b"1 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
                   2 1 8:2 / /disks/ssd rw - ext4 /dev/b rw\n\
+                  4 1 0:9 / /media rw - tmpfs tmpfs rw\n\
                   3 1 8:3 / /media/pi/STICK rw - vfat /dev/c rw\n",
             ),
             known: ["/disks/usb", "/disks/ssd"].map(PathBuf::from).to_vec(),
@@ -100,6 +117,7 @@ mod tests {
             ("/disks/nas/daily/file", Some("/disks/nas")),
             ("/disks/usb", Some("/disks/usb")),
             ("/media/stick/cluster.snapshot", Some("/media/stick")),
+            ("/run/media/stick/file", Some("/run/media/stick")),
             ("/media/plain/elsewhere", Some("/media/plain")),
             ("/media/plain/coracle/snapshots", None),
             ("/media/pi/STICK/file", None),

@@ -17,6 +17,9 @@ pub struct ListArgs {
 }
 
 pub fn run(args: &ListArgs, data_dir: &Path) -> Outcome {
+    if let Some(given) = &args.dir {
+        anyhow::ensure!(given.try_exists()?, "{} does not exist", given.display());
+    }
     let directory = args
         .dir
         .clone()
