@@ -99,6 +99,11 @@ coracle_node_health::codes! {
     /// - Fix: Bring the node back, or provide the path on another node and run `coracle compose up --node NODE`.
     /// - Section: Workloads
     ComposeProjectPinned,
+    /// A Compose service of the manifests folder runs as before an upgrade, so some of its keys are not obeyed yet.
+    /// - Severity: watch
+    /// - Fix: Change the service in its file, for example by a new variable. It then restarts once.
+    /// - Section: Workloads
+    ComposeServiceOutdated,
     /// A container was killed for its memory in the last hour, and runs again.
     /// - Severity: watch
     /// - Fix: Raise its memory limit, or find the leak.
