@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// The name of the Compose project that the object belongs to.
 /// - On: Any object (label)
@@ -41,6 +42,24 @@ pub const CLAIM: &str = "data";
 
 /// A node with [`RUNS_COMPOSE`] declares this feature. An older version keeps the label, but replaces the features.
 pub const NODE_FEATURE: &str = "CoracleCompose";
+/// A node with this feature knows all [`PodOptions`], allows a service's own sysctls, and answers at [`CHECK_PATH`].
+pub const CHECKS_FEATURE: &str = "CoracleComposeChecks";
+/// The kubelet takes a pod here, and answers with a [`NodeCheck`].
+pub const CHECK_PATH: &str = "/pods/check";
+
+/// Begins the name of a variable that stands for a word of a command. The kubelet keeps it out of the environment.
+pub const WORD_PREFIX: &str = "CORACLE_WORD_";
+/// Linux's `HOST_NAME_MAX`, which also holds for the domain name.
+pub const HOSTNAME_BYTES_MAX: usize = 64;
+/// A question that waits for more silent servers has timed out at its client.
+pub const NAMESERVERS_MAX: usize = 16;
+
+/// Whether a node could start a pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeCheck {
+    pub refusal: Option<String>,
+}
 
 /// Docker's names of resource limits, each with the hard limit that containers have anyway.
 pub const ULIMITS: [(&str, u64); 15] = [
@@ -68,6 +87,12 @@ pub const ULIMITS: [(&str, u64); 15] = [
 /// - Section: Names that Coracle sets
 pub const STOPPED_REPLICAS: &str = "coracle.dev/compose-replicas";
 
+/// With `true`, a service of the manifests folder keeps its pods from before an upgrade, although new ones would obey more of its keys.
+/// - On: Deployment
+/// - Set by: The manifests folder; editor
+/// - Section: Names that Coracle sets
+pub const OUTDATED: &str = "coracle.dev/compose-outdated";
+
 /// The value of [`POD_OPTIONS`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
@@ -82,6 +107,20 @@ pub struct PodOptions {
     /// Names in `/etc/hosts` for the node's address: Docker's `host-gateway`.
     #[serde(skip_serializing_if = "is_default")]
     pub node_aliases: Vec<String>,
+    /// `network_mode: none`. The pod has an address like any other, but no interface besides the loopback.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_no_network: bool,
+    /// The pod does not start in a cluster without IPv6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub needs_ipv6: bool,
+    /// The cluster's DNS asks these for all other names, from the pod's own network namespace.
+    #[serde(skip_serializing_if = "is_default")]
+    pub nameservers: Vec<IpAddr>,
+    /// A host name that the pod's spec cannot have: one that is no DNS name, or one on the host's network.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hostname: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub domain_name: Option<String>,
 }
 
 impl PodOptions {
@@ -94,6 +133,31 @@ impl PodOptions {
 
     pub fn parse(text: &str) -> Result<PodOptions, serde_json::Error> {
         serde_json::from_str(text)
+    }
+
+    /// The part that a node without [`CHECKS_FEATURE`] knows.
+    #[must_use]
+    pub fn basic(&self) -> PodOptions {
+        let mut basic = PodOptions {
+            has_no_network: false,
+            needs_ipv6: false,
+            nameservers: Vec::new(),
+            hostname: None,
+            domain_name: None,
+            ..self.clone()
+        };
+        for container in basic.containers.values_mut() {
+            container.pids_max = None;
+            container.oom_score_adj = None;
+            container.keeps_no_log = false;
+            container.has_secret_exec = false;
+        }
+        for dependency in &mut basic.depends_on {
+            if std::mem::take(&mut dependency.is_optional) {
+                dependency.condition = Condition::Started;
+            }
+        }
+        basic
     }
 }
 
@@ -124,6 +188,17 @@ pub struct ContainerOptions {
     /// By Docker's name, such as `nofile`.
     #[serde(skip_serializing_if = "is_default")]
     pub ulimits: BTreeMap<String, Ulimit>,
+    /// The most processes and threads. The node's limit for the pod holds too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pids_max: Option<u32>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub oom_score_adj: Option<i32>,
+    /// `logging: {driver: none}`. Only attached clients get the output.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keeps_no_log: bool,
+    /// A probe or hook refers to a variable with [`WORD_PREFIX`], which Kubernetes would not replace there.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_secret_exec: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub devices: Vec<Device>,
     /// The paths of the mounts of [`CLAIM`] that get the image's files while they are empty.
@@ -212,12 +287,15 @@ pub fn anonymous_volume(directory: &str, target: &str) -> String {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Dependency {
     /// The label [`SERVICE`] of the pods to wait for.
     pub deployment: String,
     pub container: String,
     pub condition: Condition,
+    /// `required: false`: the wait also ends when the container fails.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_optional: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -32,5 +32,8 @@ pub struct Memberships {
 pub struct Membership {
     /// Other projects can join the network.
     pub is_shared: bool,
+    /// A service with only such networks resolves no name outside the cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_internal: bool,
     pub names: BTreeSet<String>,
 }

@@ -1,4 +1,24 @@
-//! The sysctls that every node allows.
+//! The sysctls that a pod can have for itself, and those that every node allows.
+
+/// The kernel namespace that a sysctl belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Namespace {
+    Network,
+    Ipc,
+}
+
+impl Namespace {
+    /// `None`: the sysctl changes the whole host.
+    pub fn of(name: &str) -> Option<Namespace> {
+        let of_ipc = ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];
+        if name.starts_with("net.") {
+            Some(Namespace::Network)
+        } else {
+            let is_of_ipc = of_ipc.iter().any(|prefix| name.starts_with(prefix));
+            is_of_ipc.then_some(Namespace::Ipc)
+        }
+    }
+}
 
 /// Sysctls that are namespaced and cannot harm other pods.
 pub const SAFE_SYSCTLS: [&str; 12] = [

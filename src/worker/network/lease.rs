@@ -2,7 +2,7 @@
 //!
 //! The files are on tmpfs, so they survive the node process and, like the links, disappear at a reboot.
 
-use super::dns::Asker;
+use super::dns::{Asker, Forwarder};
 use super::host_port::HostPort;
 use super::{NetworkError, PodCidr};
 use std::collections::BTreeMap;
@@ -10,6 +10,10 @@ use std::fmt::Write as _;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The line of [`Lease::has_own_resolvers`].
+const OWN_RESOLVERS: &str = "own-resolvers";
 
 /// Content of a lease file: the UID in the first line, one host port in each further line, and last a Compose service's
 /// name. Earlier releases skip that line.
@@ -18,6 +22,8 @@ pub struct Lease {
     pub uid: String,
     pub ports: Vec<HostPort>,
     pub asker: Option<Asker>,
+    /// The node's resolvers must not see its questions, even before a new process has attached the pod again.
+    pub has_own_resolvers: bool,
 }
 
 impl Lease {
@@ -30,12 +36,14 @@ impl Lease {
             namespace: namespace.to_owned(),
             service: service.to_owned(),
         });
+        let has_own_resolvers = ports.lines().any(|line| line == OWN_RESOLVERS);
         // A damaged line closes its port until the pod is attached again.
         let ports = ports.lines().filter_map(|line| line.parse().ok());
         (!uid.is_empty()).then(|| Lease {
             uid: uid.to_owned(),
             ports: ports.collect(),
             asker,
+            has_own_resolvers,
         })
     }
 
@@ -47,6 +55,9 @@ impl Lease {
         }
         if let Some(Asker { namespace, service }) = &self.asker {
             let _ = write!(text, "\nservice {namespace}/{service}");
+        }
+        if self.has_own_resolvers {
+            let _ = write!(text, "\n{OWN_RESOLVERS}");
         }
         text
     }
@@ -60,6 +71,7 @@ pub struct Leases {
     held: BTreeMap<Ipv4Addr, Lease>,
     /// Free addresses that Compose services had. A proxy such as nginx resolves a name once, so the next pod gets the same.
     former: BTreeMap<Ipv4Addr, Asker>,
+    forwarders: BTreeMap<Ipv4Addr, Arc<Forwarder>>,
 }
 
 impl Leases {
@@ -91,6 +103,7 @@ impl Leases {
             cidr,
             held,
             former: BTreeMap::new(),
+            forwarders: BTreeMap::new(),
         })
     }
 
@@ -160,6 +173,7 @@ impl Leases {
             uid: uid.to_owned(),
             ports: ports.to_owned(),
             asker: None,
+            has_own_resolvers: false,
         };
         self.write(address, lease)
     }
@@ -177,6 +191,31 @@ impl Leases {
 
     pub fn asker(&self, address: Ipv4Addr) -> Option<Asker> {
         self.held.get(&address)?.asker.clone()
+    }
+
+    pub fn set_forwarder(
+        &mut self,
+        uid: &str,
+        forwarder: Arc<Forwarder>,
+    ) -> Result<(), NetworkError> {
+        let Some((address, lease)) = self.get(uid) else {
+            return Ok(());
+        };
+        let lease = Lease {
+            has_own_resolvers: true,
+            ..lease.clone()
+        };
+        self.forwarders.insert(address, forwarder);
+        self.write(address, lease)
+    }
+
+    pub fn has_own_resolvers(&self, address: Ipv4Addr) -> bool {
+        let lease = self.held.get(&address);
+        lease.is_some_and(|lease| lease.has_own_resolvers)
+    }
+
+    pub fn forwarder(&self, address: Ipv4Addr) -> Option<Arc<Forwarder>> {
+        self.forwarders.get(&address).cloned()
     }
 
     fn write(&mut self, address: Ipv4Addr, lease: Lease) -> Result<(), NetworkError> {
@@ -207,6 +246,7 @@ impl Leases {
             }
             _ => {}
         }
+        self.forwarders.remove(&address);
         let lease = self.held.remove(&address);
         if let Some(service) = lease.as_ref().and_then(|lease| lease.asker.clone()) {
             self.former.insert(address, service);

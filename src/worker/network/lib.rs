@@ -371,6 +371,24 @@ impl Network {
         Ok(address)
     }
 
+    /// Brings up only the loopback of a pod. It gets an address for its status, which leads nowhere.
+    pub async fn isolate(&self, pod_uid: &str, pid: i32) -> Result<Address, NetworkError> {
+        let (address, _) = self.leases().lease(pod_uid, &[])?;
+        veth::set_up_loopback(veth::namespace_of(pid)?).await?;
+        Ok(Address::new(address, self.config.cluster_cidr6))
+    }
+
+    /// Makes DNS ask `servers` for the names outside the cluster that an attached pod looks up.
+    pub fn set_resolvers(
+        &self,
+        pod_uid: &str,
+        pid: i32,
+        servers: &[IpAddr],
+    ) -> Result<(), NetworkError> {
+        let forwarder = dns::Forwarder::for_pod(servers, veth::namespace_of(pid)?);
+        self.leases().set_forwarder(pod_uid, forwarder)
+    }
+
     /// Makes an attached pod a Compose service: DNS answers it by its networks, and the node's loopback can reach its ports.
     pub async fn attach_service(
         &self,

@@ -7,7 +7,7 @@
 
 use super::bridge::mac_address;
 use super::netlink::{Netlink, is_errno, netlink_error};
-use super::{Address, NetworkError};
+use super::{Address, NetworkError, sysctl};
 use data_encoding::HEXLOWER;
 use nix::sched::{CloneFlags, setns};
 use rtnetlink::packet_route::link::{InfoData, InfoVeth};
@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 
 /// Name of the pod's end.
 pub const POD_LINK: &str = "eth0";
+const LOOPBACK: &str = "lo";
 
 /// Desired state of one pod's link.
 #[derive(Debug, Clone)]
@@ -72,6 +73,22 @@ pub async fn in_namespace<T: Send + 'static>(
     result
         .await
         .map_err(|_| NetworkError::Thread(std::io::Error::other("it ended without a result")))?
+}
+
+/// For a pod without a link.
+pub async fn set_up_loopback(namespace: Arc<File>) -> Result<(), NetworkError> {
+    in_namespace(namespace, LOOPBACK.to_owned(), || {
+        local_runtime()?.block_on(async {
+            Netlink::open()?.set_up(LOOPBACK).await?;
+            Ok(())
+        })
+    })
+    .await
+}
+
+fn local_runtime() -> Result<tokio::runtime::Runtime, NetworkError> {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_io().build().map_err(NetworkError::Thread)
 }
 
 impl Veth {
@@ -156,13 +173,9 @@ impl Veth {
     }
 
     fn configure_inside(&self) -> Result<bool, NetworkError> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_io()
-            .build()
-            .map_err(NetworkError::Thread)?;
-        runtime.block_on(async {
+        local_runtime()?.block_on(async {
             let netlink = Netlink::open()?;
-            netlink.set_up("lo").await?;
+            netlink.set_up(LOOPBACK).await?;
             let Some(index) = netlink.index(POD_LINK).await? else {
                 return Ok(false);
             };
@@ -171,11 +184,14 @@ impl Veth {
             netlink.set_only_address(index, self.address.v4, 32).await?;
             netlink.set_mtu(POD_LINK, self.mtu).await?;
             netlink.set_up(POD_LINK).await?;
-            if let Some(address) = self.address.v6 {
+            // The kernel refuses IPv6 addresses and routes after a pod's own sysctl has turned IPv6 off.
+            let has_ipv6 = self.address.v6.is_some()
+                && sysctl::read(&format!("net/ipv6/conf/{POD_LINK}/disable_ipv6"))? == "0";
+            if let Some(address) = self.address.v6.filter(|_| has_ipv6) {
                 netlink.add_address(index, address.into(), 128).await?;
             }
             let hardware = mac_address(self.gateway.v4);
-            for gateway in self.gateway.iter() {
+            for gateway in self.gateway.iter().filter(|ip| has_ipv6 || ip.is_ipv4()) {
                 netlink.add_neighbour(index, gateway, &hardware).await?;
                 netlink.set_default_route(index, gateway).await?;
             }

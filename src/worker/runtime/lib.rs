@@ -40,6 +40,8 @@ pub use exec::ExecSession;
 pub use inspect::{PodInspection, ShimState, inspect_pods};
 pub use mount_api::{bind_read_only, own_fd};
 pub use removal::remove_all;
-pub use shim::{is_in_kernel_file_system, normalize, resolve_in_container, shim_main};
+pub use shim::{
+    ContainerTrial, is_in_kernel_file_system, normalize, resolve_in_container, shim_main, try_pod,
+};
 pub use shim_stream::{Input, Output};
 pub use types::*;

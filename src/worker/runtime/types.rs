@@ -17,6 +17,10 @@ pub struct RuntimeConfig {
     pub executable: PathBuf,
 }
 
+/// In [`SandboxSpec::sysctls`], it gives a pod on the host's network a host name of its own.
+pub const HOSTNAME_SYSCTL: &str = "kernel.hostname";
+pub const DOMAIN_NAME_SYSCTL: &str = "kernel.domainname";
+
 /// The resources that the containers of a pod share.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxSpec {
@@ -136,6 +140,7 @@ pub struct ContainerSpec {
     /// Log file in CRI format; the shim rotates it to `<path>.<timestamp>`.
     pub log_path: PathBuf,
     pub log_file_bytes_max: u64,
+    /// With 0, no output is kept.
     pub log_files_max: u32,
     /// Close standard input when the first client attached to it disconnects.
     pub stdin_once: bool,

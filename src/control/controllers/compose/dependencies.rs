@@ -7,7 +7,7 @@ use crate::endpoints::SERVICE_NAME;
 use crate::node::readiness;
 use coracle_records::compose::{Condition, Dependency, SERVICE};
 use coracle_records::compose_control::Stop;
-use coracle_records::compose_state::Wait;
+use coracle_records::compose_state::{HEALTH_CONDITION, Wait};
 
 pub fn first_wait(
     state: &ClusterState,
@@ -124,12 +124,31 @@ fn satisfies(state: &ClusterState, pod: &PodView, dependency: &Dependency) -> bo
     };
     let has_started = status.state.running.is_some() || status.restart_count > 0;
 
+    // As under Docker, an optional dependency is awaited only until it ends or becomes unhealthy.
+    let has_ended = status.state.terminated.is_some() || status.restart_count > 0;
+    let is_lost = match dependency.condition {
+        Condition::Healthy => has_ended || is_unhealthy(pod, &dependency.container),
+        Condition::Started | Condition::Completed => has_ended,
+    };
+    if dependency.is_optional && is_lost {
+        return true;
+    }
+
     match (dependency.condition, &status.state.terminated) {
         (Condition::Started, None) => has_started && is_published(state, pod),
         (Condition::Started, Some(_)) => true,
         (Condition::Healthy, _) => status.ready && is_published(state, pod),
         (Condition::Completed, end) => end.as_ref().is_some_and(|end| end.exit_code == 0),
     }
+}
+
+fn is_unhealthy(pod: &PodView, container: &str) -> bool {
+    let health = pod.condition(HEALTH_CONDITION);
+    let entries = health.and_then(|condition| condition.to_pod_condition().message);
+    entries.is_some_and(|entries| {
+        let mut entries = entries.split(' ');
+        entries.any(|entry| entry.split_once('=') == Some((container, "unhealthy")))
+    })
 }
 
 /// Whether DNS has the pod's address. Many programs resolve a name once, and exit if that fails.

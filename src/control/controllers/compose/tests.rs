@@ -237,6 +237,31 @@ fn conditions_are_judged_on_current_pods() {
 }
 
 #[test]
+fn an_optional_dependency_is_awaited_until_it_fails() {
+    let running = json!({"running": {}});
+    for (state, health, is_awaited) in [
+        (&running, "db=starting", true),
+        (&running, "db=unhealthy", false),
+        (&json!({"terminated": {"exitCode": 1}}), "", false),
+    ] {
+        let kind = coracle_records::compose_state::HEALTH_CONDITION;
+        let status = json!({
+            "containerStatuses": [{"name": "db", "state": state}],
+            "conditions": [{"type": kind, "status": "False", "message": health}],
+        });
+        let dependency = json!({"deployment": "db", "container": "db", "condition": "healthy", "isOptional": true});
+        let web = annotated(POD_OPTIONS, &json!({"dependsOn": [dependency]}));
+
+        let patch = pod_patch(&json!({"pod": {"status": status}, "web": web}));
+        assert_eq!(
+            patch["spec"]["schedulingGates"].is_null(),
+            is_awaited,
+            "{status}"
+        );
+    }
+}
+
+#[test]
 fn a_pod_that_must_wait_is_told_why_once() {
     let previous = json!({"metadata": {"deletionTimestamp": DELETED, "labels": {SERVICE: "web"}}, "status": null});
     for (mut changes, expected) in [

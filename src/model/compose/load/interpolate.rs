@@ -15,7 +15,9 @@ pub fn interpolate(node: &mut Node, scope: &Scope) -> Result<(), Error> {
             sources: &[scope.variables],
             location: &node.location,
         };
-        *text = interpolator.expand(text)?;
+        let expanded = interpolator.expand(text)?;
+        node.had_variable |= expanded != text.replace("$$", "$");
+        *text = expanded;
     }
     node.each_child(&mut |_, child| interpolate(child, scope))
 }

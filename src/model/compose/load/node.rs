@@ -40,6 +40,8 @@ pub struct Node {
     pub tag: Option<Tag>,
     /// Whether this is a path that was relative before it was resolved.
     pub was_relative: bool,
+    /// Whether a variable was replaced in this text, or in the one that it is a part of.
+    pub had_variable: bool,
 }
 
 impl Node {
@@ -49,12 +51,16 @@ impl Node {
             location,
             tag: None,
             was_relative: false,
+            had_variable: false,
         }
     }
 
-    /// Another value on the same line.
+    /// Another value on the same line, made from this one.
     pub fn sibling(&self, data: impl Into<Data>) -> Node {
-        Node::new(data.into(), self.location.clone())
+        Node {
+            had_variable: self.had_variable,
+            ..Node::new(data.into(), self.location.clone())
+        }
     }
 
     pub fn error(&self, message: impl std::fmt::Display) -> Error {

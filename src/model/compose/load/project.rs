@@ -39,6 +39,13 @@ impl Project {
         self.source.find(path).is_some()
     }
 
+    /// Whether a file has this very text at a key of the model, without any variable.
+    pub(crate) fn is_literal(&self, path: &[&str], text: &str) -> bool {
+        self.source.find(path).is_some_and(|node| {
+            !node.had_variable && node.scalar().is_ok_and(|written| written == text)
+        })
+    }
+
     /// Whether the source of the bind at `target` was written as a relative path.
     pub fn is_relative_bind(&self, service: &str, target: &str) -> bool {
         let mounts = self.source.find(&["services", service, "volumes"]);

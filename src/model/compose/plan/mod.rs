@@ -3,9 +3,11 @@
 //! No step waits. The leader starts each new pod when its predecessors have stopped and its dependencies are met.
 
 pub mod losses;
+pub mod node_check;
 mod preflight;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use crate::existing::project_of;
 use coracle_object::json_fields::{Fields, FieldsMut, integer, text};
@@ -79,7 +81,11 @@ fn service_of(pod: &Value) -> &str {
 
 /// The API refuses invalid options.
 fn options(deployment: &Value) -> PodOptions {
-    let annotation = deployment.field(["spec", "template", "metadata", "annotations", POD_OPTIONS]);
+    template_options(deployment.field(TEMPLATE))
+}
+
+fn template_options(template: &Value) -> PodOptions {
+    let annotation = template.field(["metadata", "annotations", POD_OPTIONS]);
     let options = annotation.as_str().map(PodOptions::parse);
     options.and_then(Result::ok).unwrap_or_default()
 }

@@ -21,7 +21,7 @@ const ENTRY_BYTES: usize = 70;
 /// A pod whose client has gone away stops pulling after a day.
 const DEADLINE_SECONDS: i64 = 86_400;
 
-fn containers(template: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn containers(template: &Value) -> impl Iterator<Item = &Value> {
     let sidecars = list(template, "/spec/initContainers").iter();
     sidecars.chain(list(template, "/spec/containers"))
 }

@@ -249,3 +249,51 @@ fn manifests_lose_workloads_routes_and_claims() {
         json!({"apiVersion": "example.com/v1", "kind": "Cluster", "metadata": {"name": "db"}});
     assert_eq!(lost(&[database], &[]), "Cluster default/db is deleted.");
 }
+
+#[test]
+fn an_upgrade_keeps_the_pods_until_their_service_changes() {
+    let folder = |live: &[Value], keys: &str| {
+        let mut survey = survey(live, &objects(&format!("web: {{image: x, {keys}}}"), ""));
+        survey.keep_pods_from_before_upgrade();
+        let applied: Vec<Value> = survey
+            .wanted
+            .iter()
+            .map(|wanted| wanted.object.clone())
+            .collect();
+        (survey.replaces_pods_of("web"), applied)
+    };
+    // 0.4.0 made the same of both.
+    let old = objects(
+        "web: {image: x, command: [a, app], healthcheck: {test: 'b app $$C'}}",
+        "",
+    );
+    let keys = "command: [a, $COMPOSE_PROJECT_NAME], healthcheck: {test: 'b $COMPOSE_PROJECT_NAME $$C'}, \
+                dns: 10.0.0.1, logging: {driver: none}, platform: linux/arm64";
+
+    let (restarts, upgraded) = folder(&old, keys);
+    assert!(!restarts);
+    assert_eq!(
+        upgraded.last().unwrap()["metadata"]["annotations"][coracle_records::compose::OUTDATED],
+        "true"
+    );
+    assert!(!folder(&upgraded, keys).0);
+    assert!(folder(&upgraded, &format!("{keys}, pids_limit: 9")).0);
+    assert!(folder(&old, &keys.replace("[a,", "[edited,")).0);
+}
+
+#[test]
+fn the_node_of_the_project_checks_a_change() {
+    let node = |name: &str| json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+    let nodes = [node("other"), node("pi")];
+    let plain = objects("web: {image: x}", "");
+    let wanted = objects("web: {image: x, sysctls: [net.ipv4.ip_forward=1]}", "");
+    let deployment = wanted.last().unwrap();
+
+    assert!(!node_check::depends_on_node(plain.last().unwrap()));
+    assert!(node_check::needs_feature(deployment));
+    assert_eq!(
+        survey(&plain, &wanted).candidates(deployment, &nodes),
+        [&nodes[1]]
+    );
+    assert_eq!(survey(&[], &wanted).candidates(deployment, &nodes).len(), 2);
+}

@@ -1,5 +1,6 @@
 //! A service's container: image, command, environment, health check, restarts and limits.
 
+use super::commands::{SECRET_SUFFIX, SecretWords, Syntax};
 use super::pod::Pod;
 use super::setting::Setting;
 use super::{add, security};
@@ -13,6 +14,10 @@ use std::collections::BTreeMap;
 /// Docker's default for both the interval and the timeout.
 const HEALTH_CHECK_SECONDS: i32 = 30;
 const HEALTH_CHECK_RETRIES: i32 = 3;
+/// Docker's minimum, below which a container may not start.
+const MEMORY_BYTES_MIN: i64 = 6 << 20;
+/// The runtime's own processes count while it starts the container.
+const PIDS_MIN: i32 = 3;
 const CPU_PERIOD_US: f64 = 100_000.0;
 /// Linux's signals 1 to 31.
 const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM \
@@ -24,23 +29,29 @@ pub struct Container {
     pub options: ContainerOptions,
 }
 
-pub enum HealthCheck {
+pub enum HealthCheck<'a> {
     Disabled,
     OfImage,
-    Command(Vec<String>),
+    Command {
+        /// Precedes the words.
+        shell: &'static [&'static str],
+        words: Vec<Setting<'a>>,
+    },
 }
 
-impl HealthCheck {
-    pub fn of(service: &Setting) -> HealthCheck {
+impl<'a> HealthCheck<'a> {
+    pub fn of(service: &Setting<'a>) -> HealthCheck<'a> {
         let check = service.get("healthcheck");
+        let command = |shell| HealthCheck::Command {
+            shell,
+            words: check.get("test").children().into_iter().skip(1).collect(),
+        };
         match check.get("test").texts().as_slice() {
             _ if check.get("disable").is_set() => HealthCheck::Disabled,
             [] => HealthCheck::OfImage,
             ["NONE", ..] => HealthCheck::Disabled,
-            ["CMD", words @ ..] if !words.is_empty() => HealthCheck::Command(escaped(words)),
-            ["CMD-SHELL", words @ ..] if !words.is_empty() => {
-                HealthCheck::Command(escaped(&[&["/bin/sh", "-c"], words].concat()))
-            }
+            ["CMD", _, ..] => command(&[]),
+            ["CMD-SHELL", _, ..] => command(&["/bin/sh", "-c"]),
             _ => {
                 check
                     .get("test")
@@ -65,13 +76,13 @@ impl Container {
         };
 
         container.set_image(service);
-        container.set_command(service);
         container.set_environment(&service.get("environment"), pod);
-        container.set_health_check(service);
+        container.set_commands(service, pod);
         container.set_restart(service);
-        container.set_hooks(service);
+        container.set_logging(&service.get("logging").get("driver"));
         container.set_stop_signal(&service.get("stop_signal"));
         container.set_limits(service);
+        container.set_process_limits(service);
         container.set_ulimits(&service.get("ulimits"));
         security::set_context(service, &mut container);
         container
@@ -99,13 +110,16 @@ impl Container {
                 "{image:?} is not the name of an image; is a variable unset?"
             ));
         }
-        if build.is_set() {
+        if build.is_set() && policy.text() == "build" {
+            policy.refuse(format!(
+                "Coracle builds no images; build {image} elsewhere, load it with `coracle image import` \
+                 and set `pull_policy: never`"
+            ));
+        } else if build.is_set() {
+            // Docker also builds only an image that it can neither find nor pull.
             build.warn(format!(
                 "nothing is built; the service runs the existing image {image}"
             ));
-        }
-        if !never_pulls && !matches!(policy.text(), "" | "missing" | "if_not_present" | "always") {
-            policy.warn("the project keeps its images until `coracle compose up --pull always`");
         }
         self.spec.set("image", image);
         self.spec.set(
@@ -114,13 +128,33 @@ impl Container {
         );
     }
 
-    fn set_command(&mut self, service: &Setting) {
+    fn set_commands(&mut self, service: &Setting, pod: &mut Pod) {
+        let mut secret_words = SecretWords::default();
+        self.set_command(service, &mut secret_words);
+        let of_command = secret_words.count();
+        self.set_health_check(service, &mut secret_words);
+        self.set_hooks(service, &mut secret_words);
+        self.options.has_secret_exec = secret_words.count() > of_command;
+
+        if secret_words.count() > 0 {
+            let secret = format!("{}{SECRET_SUFFIX}", self.name);
+            pod.add_secret(service, &secret, &secret_words.data());
+            add(
+                self.spec.field_mut("envFrom"),
+                json!({"secretRef": {"name": secret}}),
+            );
+        }
+    }
+
+    fn set_command(&mut self, service: &Setting, secret_words: &mut SecretWords) {
         for (key, field) in [("entrypoint", "command"), ("command", "args")] {
             let words = service.get(key).texts();
             if key == "entrypoint" && matches!(words.as_slice(), [] | [""]) {
                 self.options.clears_entrypoint = service.get(key).value.is_array();
             } else if !words.is_empty() {
-                self.spec.set(field, escaped(&words));
+                let words = service.get(key).children();
+                self.spec
+                    .set(field, secret_words.hide(&words, Syntax::Expanded));
             }
         }
 
@@ -178,7 +212,7 @@ impl Container {
         }
     }
 
-    fn set_health_check(&mut self, service: &Setting) {
+    fn set_health_check(&mut self, service: &Setting, secret_words: &mut SecretWords) {
         let check = service.get("healthcheck");
         let positive = |number: &i32| *number > 0;
         let timing = HealthCheckTiming {
@@ -193,7 +227,11 @@ impl Container {
         match HealthCheck::of(service) {
             HealthCheck::Disabled => {}
             HealthCheck::OfImage => self.options.image_health_check = Some(timing),
-            HealthCheck::Command(command) => {
+            HealthCheck::Command { shell, words } => {
+                let shell = shell.iter().map(ToString::to_string);
+                let command: Vec<String> = shell
+                    .chain(secret_words.hide(&words, Syntax::Expanded))
+                    .collect();
                 let probe = json!({
                     "exec": {"command": command},
                     "periodSeconds": timing.period_seconds.unwrap_or(HEALTH_CHECK_SECONDS),
@@ -227,26 +265,36 @@ impl Container {
             }
         };
         if self.options.restart == Restart::Always && policy.get("max_attempts").is_set() {
-            policy
-                .get("max_attempts")
-                .warn("counts only with the condition on-failure");
+            policy.get("max_attempts").refuse(
+                "needs the condition on-failure, as under Docker; set that, or remove this key",
+            );
         }
     }
 
-    fn set_hooks(&mut self, service: &Setting) {
+    fn set_hooks(&mut self, service: &Setting, secret_words: &mut SecretWords) {
         for (key, field) in [("post_start", "postStart"), ("pre_stop", "preStop")] {
             match service.get(key).children().as_slice() {
                 [] => {}
                 [hook] if hook.get("command").is_set() => {
                     self.spec.set(
                         ["lifecycle", field, "exec", "command"],
-                        hook.get("command").texts(),
+                        secret_words.hide(&hook.get("command").children(), Syntax::Verbatim),
                     );
                 }
                 _ => service
                     .get(key)
                     .refuse("needs exactly one command; join several with `sh -c`"),
             }
+        }
+    }
+
+    fn set_logging(&mut self, driver: &Setting) {
+        match driver.text() {
+            "" | "json-file" | "local" => {}
+            "none" => self.options.keeps_no_log = true,
+            _ => driver.refuse(
+                "the node sends no logs elsewhere; remove `logging`, and read them with `coracle compose logs`",
+            ),
         }
     }
 
@@ -272,10 +320,11 @@ impl Container {
 
     fn set_limits(&mut self, service: &Setting) {
         let limits = service.get("deploy").get("resources").get("limits");
-        let memory = limits
-            .get("memory")
-            .or(service.get("mem_limit"))
-            .integer::<i64>();
+        let memory_limit = limits.get("memory").or(service.get("mem_limit"));
+        let memory = memory_limit.integer::<i64>();
+        if memory.is_some_and(|bytes| (1..MEMORY_BYTES_MIN).contains(&bytes)) {
+            memory_limit.refuse("must be at least 6m; is the unit missing?");
+        }
         let period = service
             .get("cpu_period")
             .value
@@ -304,6 +353,25 @@ impl Container {
         }
     }
 
+    fn set_process_limits(&mut self, service: &Setting) {
+        let limits = service.get("deploy").get("resources").get("limits");
+        let pids = limits.get("pids").or(service.get("pids_limit"));
+        // Zero and negative numbers mean no limit.
+        let count = pids.integer::<i32>().filter(|count| *count > 0);
+        if count.is_some_and(|count| count < PIDS_MIN) {
+            pids.refuse(format!(
+                "must be at least {PIDS_MIN}, or the container cannot start"
+            ));
+        }
+        self.options.pids_max = count.map(i32::unsigned_abs);
+
+        let score = service.get("oom_score_adj");
+        match score.integer::<i32>() {
+            adjustment @ (Some(-1000..=1000) | None) => self.options.oom_score_adj = adjustment,
+            Some(_) => score.refuse("must be between -1000 and 1000"),
+        }
+    }
+
     fn set_ulimits(&mut self, ulimits: &Setting) {
         let known = ULIMITS.map(|(name, _)| name);
         for limit in ulimits.children() {
@@ -326,9 +394,4 @@ impl Container {
                 .insert(limit.key().to_owned(), Ulimit { soft, hard });
         }
     }
-}
-
-/// The kubelet would replace `$(NAME)` and `$$`.
-fn escaped(words: &[&str]) -> Vec<String> {
-    words.iter().map(|word| word.replace('$', "$$")).collect()
 }

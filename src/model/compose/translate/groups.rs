@@ -176,13 +176,18 @@ fn dependencies(group: &Group, groups: &[Group]) -> Vec<Dependency> {
             "service_completed_successfully" => Condition::Completed,
             _ => Condition::Started,
         };
-        if is_optional && condition != Condition::Started {
-            entry.warn("an optional dependency is awaited only until it has started");
+        let check = HealthCheck::of(&entry.definition("services", name));
+        if is_optional && condition == Condition::Healthy && matches!(check, HealthCheck::Disabled)
+        {
             condition = Condition::Started;
         }
+        let is_optional = is_optional && condition != Condition::Started;
 
         let shares_pod = other.name == group.name;
-        match (condition, HealthCheck::of(&entry.definition("services", name))) {
+        match (condition, check) {
+            _ if is_optional && shares_pod => entry.refuse(format!(
+                "services that share a network cannot stop waiting when {name} fails; remove `required: false`, or use service_started"
+            )),
             (Condition::Healthy, HealthCheck::Disabled) => entry.refuse(format!("the health check of {name} is disabled; use service_started")),
             (Condition::Healthy, HealthCheck::OfImage) if shares_pod => entry.refuse(format!(
                 "services that share a network can wait only for a health check of the file; \
@@ -198,6 +203,7 @@ fn dependencies(group: &Group, groups: &[Group]) -> Vec<Dependency> {
             deployment: other.name.clone(),
             container: object_name(name),
             condition,
+            is_optional,
         });
     }
     list

@@ -4,15 +4,18 @@
 //! Secrets, Services and NetworkPolicy. Every step continues after a refusal, so that the user
 //! sees all of them at once. Equal input gives equal objects.
 
+pub(crate) mod commands;
 mod container;
 mod file_tree;
 mod groups;
+mod hosts;
 mod keys;
 mod mounts;
 mod networks;
 mod options;
 mod pod;
 mod ports;
+mod resolver;
 mod security;
 mod setting;
 #[cfg(test)]
@@ -21,6 +24,7 @@ mod volumes;
 
 pub use mounts::{RelativeBind, Storage, StorageSource, is_portable, relative_to};
 pub use options::{BindMode, TranslateOptions};
+pub(crate) use pod::{ARCHITECTURE, CHECKSUM};
 
 use crate::{Error, Files, Project, names};
 use coracle_object::json_fields::{Fields, FieldsMut};

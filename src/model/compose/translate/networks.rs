@@ -1,25 +1,27 @@
-//! Names, name resolution and the isolation of networks.
+//! The networks of a group, its names in them, and their isolation.
 
 use super::groups::Group;
 use super::ports::Port;
 use super::setting::Setting;
-use super::{Context, add, add_all, keys};
+use super::{Context, add, keys};
 use crate::names::object_name;
 use coracle_object::json_fields::FieldsMut;
-use coracle_object::names::{check_label, check_subdomain};
 use coracle_records::annotations::ingress;
 use coracle_records::compose::{ALIASES, PROJECT, PodOptions};
 use coracle_records::compose_network::{Membership, Memberships, NETWORKS};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 /// The DNS server's limit for one Service.
 const ALIASES_MAX: usize = 64;
-/// Linux's `HOST_NAME_MAX`.
-const HOSTNAME_BYTES_MAX: usize = 64;
-/// The C library's limit.
-const NAMESERVERS_MAX: usize = 3;
+/// The options of Docker's bridge that hold for every network here, each with its value.
+const BRIDGE_OPTIONS: [(&str, &str); 5] = [
+    ("enable_icc", "true"),
+    ("enable_ip_masquerade", "true"),
+    ("gateway_mode_ipv4", "nat"),
+    ("gateway_mode_ipv6", "nat"),
+    ("host_binding_ipv4", "0.0.0.0"),
+];
 
 struct Network {
     /// The label of the pods in the network.
@@ -27,6 +29,7 @@ struct Network {
     /// Other projects can join it.
     is_shared: bool,
     is_internal: bool,
+    has_ipv6: bool,
 }
 
 impl Network {
@@ -35,6 +38,7 @@ impl Network {
             label: format!("compose-network/{}", object_name(name)),
             is_shared: false,
             is_internal: false,
+            has_ipv6: false,
         }
     }
 
@@ -45,12 +49,20 @@ impl Network {
                 "only bridge and overlay are supported; use `ports` or `network_mode: host`",
             );
         }
+        if definition.get("enable_ipv4").is_false() {
+            let ipv4 = definition.get("enable_ipv4");
+            ipv4.refuse("every pod has an IPv4 address; remove this key");
+        }
+        let options = definition.get("driver_opts").children();
+        options.iter().for_each(check_driver_option);
+
         let external = definition.get("external");
         let name = definition.get("name").text();
         let default_name = format!("{}_{}", definition.project().name, definition.key());
         Network {
             is_shared: external.is_set() || name != default_name,
             is_internal: definition.get("internal").is_set(),
+            has_ipv6: definition.get("enable_ipv6").is_set(),
             ..Network::named(name)
         }
     }
@@ -65,6 +77,26 @@ impl Network {
         }
         peer
     }
+}
+
+fn check_driver_option(option: &Setting) {
+    let name = option
+        .key()
+        .trim_start_matches("com.docker.network.bridge.");
+    if name == "host_binding_ipv4" && option.text() != "0.0.0.0" {
+        option.refuse("remove it, and write the address before each port, as in 127.0.0.1:8080:80");
+    } else if name == "com.docker.network.driver.mtu" {
+        option.warn("has no effect; the node fits the MTU of its pods to its own link");
+    } else if !BRIDGE_OPTIONS.contains(&(name, option.text())) {
+        option.refuse(
+            "a network has no bridge of its own; remove it, and isolate services with `internal` or separate networks",
+        );
+    }
+}
+
+pub fn set_options(group: &Group, options: &mut PodOptions) {
+    options.has_no_network = group.owner.get("network_mode").text() == "none";
+    options.needs_ipv6 = networks(group).iter().any(|network| network.has_ipv6);
 }
 
 fn networks(group: &Group) -> Vec<Network> {
@@ -230,6 +262,7 @@ fn memberships(context: &Context, group: &Group) -> Memberships {
         });
         let membership = Membership {
             is_shared: network.is_shared,
+            is_internal: network.is_internal,
             names: own
                 .map(|name| name.text.clone())
                 .chain([group.name.clone()])
@@ -296,113 +329,4 @@ fn policy(group: &Group, ports: &[Port]) -> Value {
     let mut policy = group.object("networking.k8s.io/v1", "NetworkPolicy", &group.name);
     policy.set("spec", spec);
     policy
-}
-
-/// Sets the host name and the entries of `/etc/hosts`.
-pub fn set_hosts(group: &Group, spec: &mut Value, options: &mut PodOptions) {
-    set_hostname(group, spec);
-
-    // Server-side apply allows each address only once.
-    let mut names_by_address = json!({});
-    for entry in group
-        .services
-        .iter()
-        .flat_map(|service| service.get("extra_hosts").children())
-    {
-        let (name, address) = entry.text().split_once('=').unwrap_or_default();
-        let name = name.to_lowercase();
-        match address.parse::<IpAddr>() {
-            _ if check_subdomain(&name).is_err() => {
-                entry.refuse("the name may have only letters, digits, `-` and `.`");
-            }
-            Ok(address) => match names_by_address.field_mut(&address.to_string()) {
-                Value::Array(names) => names.push(name.into()),
-                names => *names = json!([name]),
-            },
-            Err(_) if address == "host-gateway" => options.node_aliases.push(name),
-            Err(_) => entry.refuse("needs an IP address or host-gateway"),
-        }
-    }
-
-    let aliases = names_by_address
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(address, names)| {
-            let mut alias = json!({"ip": address});
-            add_all(
-                &mut alias,
-                ["hostnames"],
-                names.as_array().into_iter().flatten().cloned(),
-            );
-            alias
-        });
-    add_all(spec, ["hostAliases"], aliases);
-}
-
-fn set_hostname(group: &Group, spec: &mut Value) {
-    for service in &group.services {
-        let hostname = service.get("hostname");
-        if hostname.is_set() && (group.uses_host_network() || service.key() != group.owner.key()) {
-            hostname.warn(
-                "the service has the host name of the board or service whose network it uses",
-            );
-        }
-    }
-
-    let hostname = group.owner.get("hostname");
-    match hostname.text().to_lowercase().as_str() {
-        _ if group.uses_host_network() => spec.set("hostNetwork", true),
-        "" if group.replicas > 1 => {}
-        // Programs such as RabbitMQ name their data after the host, so it must outlast the pod.
-        "" => spec.set("hostname", group.name.as_str()),
-        name if check_label(name).is_ok() => spec.set("hostname", name),
-        name if check_subdomain(name).is_ok() && name.len() <= HOSTNAME_BYTES_MAX => {
-            spec.set("hostnameOverride", name);
-        }
-        name => {
-            hostname.warn(format!(
-                "is not a valid host name, so the service has the name {}",
-                object_name(name)
-            ));
-            spec.set("hostname", object_name(name));
-        }
-    }
-}
-
-pub fn set_resolver(context: &Context, group: &Group, spec: &mut Value) {
-    let entries = |key: &'static str| {
-        group
-            .services
-            .iter()
-            .flat_map(move |service| service.get(key).children())
-            .filter(Setting::is_set)
-    };
-
-    // Docker answers the project's names and forwards the rest; a pod's resolver has only a list.
-    let needs_names = !group.uses_host_network()
-        && (context.groups.len() > 1 || networks(group).iter().any(|network| network.is_shared));
-    for (index, server) in entries("dns").enumerate() {
-        if server.text().parse::<IpAddr>().is_err() {
-            server.refuse("must be an IP address");
-        } else if needs_names {
-            server.warn("is not used, because the cluster's DNS must answer the project's names; add a `forward` to coredns-custom");
-        } else if index >= NAMESERVERS_MAX {
-            server.warn(format!("only the first {NAMESERVERS_MAX} servers are used"));
-        } else {
-            spec.set("dnsPolicy", "None");
-            add(
-                spec.field_mut(["dnsConfig", "nameservers"]),
-                server.text().into(),
-            );
-        }
-    }
-
-    let domains = entries("dns_search").map(|domain| domain.text().to_lowercase().into());
-    add_all(spec, ["dnsConfig", "searches"], domains);
-    let options = entries("dns_opt").map(|option| match option.text().split_once(':') {
-        Some((name, value)) => json!({"name": name, "value": value}),
-        None => json!({"name": option.text()}),
-    });
-    add_all(spec, ["dnsConfig", "options"], options);
 }

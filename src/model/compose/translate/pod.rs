@@ -1,11 +1,12 @@
 //! A group's Deployment, and the Secrets that its pods use.
 
+use super::commands::SECRET_SUFFIX;
 use super::container::Container;
 use super::file_tree::SECRET_BYTES_MAX;
 use super::groups::Group;
 use super::ports::{self, Port};
 use super::setting::Setting;
-use super::{Context, add, networks, security, volumes};
+use super::{Context, add, hosts, networks, resolver, security, volumes};
 use crate::names;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use coracle_object::json_fields::{Fields, FieldsMut};
@@ -21,7 +22,8 @@ use std::collections::BTreeMap;
 /// - On: Pod
 /// - Set by: `coracle compose`; editor
 /// - Section: Names that Coracle sets
-const CHECKSUM: &str = "coracle.dev/compose-checksum";
+pub const CHECKSUM: &str = "coracle.dev/compose-checksum";
+pub const ARCHITECTURE: &str = "kubernetes.io/arch";
 /// Docker's default.
 const GRACE_SECONDS: i32 = 10;
 /// Docker's default `start_interval`.
@@ -96,7 +98,9 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
         pinned_by: context.pinned_by.clone(),
         ..PodOptions::default()
     };
-    networks::set_hosts(group, &mut pod.spec, &mut options);
+    networks::set_options(group, &mut options);
+    hosts::set(group, &mut pod.spec, &mut options);
+    resolver::set(group, &mut pod.spec, &mut options);
 
     for service in &group.services {
         let mut container = Container::new(service, &mut pod);
@@ -121,7 +125,7 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
     }
     let annotations = json!({
         POD_OPTIONS: json!(options).to_string(),
-        CHECKSUM: names::short_hash(&json!(pod.secrets).to_string()),
+        CHECKSUM: checksum(&pod.secrets),
     });
     let spec = json!({
         "replicas": group.replicas,
@@ -151,6 +155,19 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
         );
     }
     pod.secrets.into_values().chain([deployment]).collect()
+}
+
+/// The words of commands have their own part after a dot, so that the first part can be compared with that of a running pod.
+fn checksum(secrets: &BTreeMap<String, Value>) -> String {
+    let (commands, others): (BTreeMap<_, _>, BTreeMap<_, _>) = secrets
+        .iter()
+        .partition(|(name, _)| name.ends_with(SECRET_SUFFIX));
+    let hash = |secrets| names::short_hash(&json!(secrets).to_string());
+    if commands.is_empty() {
+        hash(others)
+    } else {
+        format!("{}.{}", hash(others), hash(commands))
+    }
 }
 
 /// `None`: its end does not matter, because it restarts, or only its exit code can tell.
@@ -214,11 +231,12 @@ fn spec(context: &Context, group: &Group) -> Value {
     }
     for service in &group.services {
         check_runtime(service);
+        check_placement(service, group.replicas);
+        set_platform(&service.get("platform"), &mut spec);
     }
 
     security::set_namespaces(group, &mut spec);
     security::set_sysctls(group, &mut spec);
-    networks::set_resolver(context, group, &mut spec);
     spec
 }
 
@@ -229,16 +247,42 @@ fn check_runtime(service: &Setting) {
             "only the built-in runtime runs projects; write a manifest with a RuntimeClass",
         );
     }
+}
 
-    let driver = service.get("logging").get("driver");
-    if !matches!(driver.text(), "" | "json-file" | "local") {
-        driver.warn("has no effect; the node keeps the logs for `coracle compose logs`");
+fn check_placement(service: &Setting, replicas: i32) {
+    let most = service
+        .get("deploy")
+        .get("placement")
+        .get("max_replicas_per_node");
+    if most
+        .integer::<i32>()
+        .is_some_and(|most| (1..replicas).contains(&most))
+    {
+        most.refuse(
+            "all replicas run on the project's board; remove this key, or write a manifest",
+        );
     }
+}
 
-    let platform = service.get("platform");
-    if platform.text().starts_with("linux") {
-        platform.warn("the node takes the image for its own architecture");
-    } else if platform.is_set() {
-        platform.refuse("nodes run only images for Linux; use such an image");
+/// A node runs only images of its own architecture.
+fn set_platform(platform: &Setting, spec: &mut Value) {
+    let text = platform.text().to_lowercase();
+    let parts: Vec<&str> = text.split('/').collect();
+    let architecture = match parts.as_slice() {
+        ["" | "linux"] => return,
+        ["linux", name, ..] | [name] => match *name {
+            "x86_64" | "x86-64" => "amd64",
+            "aarch64" => "arm64",
+            "armhf" | "armel" => "arm",
+            "i386" => "386",
+            other => other,
+        },
+        _ => return platform.refuse("nodes run only images for Linux; use such an image"),
+    };
+
+    let selected = spec.field(["nodeSelector", ARCHITECTURE]).as_str();
+    if selected.is_some_and(|other| other != architecture) {
+        platform.refuse("a service that shares the network names another platform; remove one");
     }
+    spec.set(["nodeSelector", ARCHITECTURE], architecture);
 }

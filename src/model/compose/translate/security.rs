@@ -5,6 +5,7 @@ use super::container::Container;
 use super::groups::{Group, referenced};
 use super::setting::Setting;
 use coracle_object::json_fields::FieldsMut;
+use coracle_records::sysctls::Namespace;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -140,13 +141,10 @@ pub fn set_sysctls(group: &Group, spec: &mut Value) {
         .flat_map(|service| service.get("sysctls").children())
     {
         let (name, value) = (sysctl.key(), sysctl.text());
-        let is_of_ipc = ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."]
-            .iter()
-            .any(|prefix| name.starts_with(prefix));
-        let is_of_pod = if is_of_ipc {
-            group.owner.get("ipc").text() != "host"
-        } else {
-            name.starts_with("net.") && !group.uses_host_network()
+        let is_of_pod = match Namespace::of(name) {
+            Some(Namespace::Network) => !group.uses_host_network(),
+            Some(Namespace::Ipc) => group.owner.get("ipc").text() != "host",
+            None => false,
         };
 
         if !is_of_pod {
@@ -156,10 +154,6 @@ pub fn set_sysctls(group: &Group, spec: &mut Value) {
             .is_some_and(|other| other != value)
         {
             sysctl.refuse("a service that shares the network sets another value; remove one");
-        } else if !coracle_records::sysctls::SAFE_SYSCTLS.contains(&name) {
-            sysctl.warn(format!(
-                "the service starts only on a node with --allowed-unsafe-sysctls {name}"
-            ));
         }
         entries.push(json!({"name": name, "value": value}));
     }

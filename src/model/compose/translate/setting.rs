@@ -115,6 +115,12 @@ impl<'a> Setting<'a> {
         self.project().is_written(&path)
     }
 
+    /// Other text comes from a variable or a command line, so it may be a password.
+    pub fn is_literal(&self) -> bool {
+        let path: Vec<&str> = self.path.iter().map(String::as_str).collect();
+        self.project().is_literal(&path, self.text())
+    }
+
     pub fn is_false(&self) -> bool {
         self.value.as_bool() == Some(false)
     }

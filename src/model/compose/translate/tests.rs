@@ -99,6 +99,14 @@ fn containers_behave_as_under_docker() {
         ("mem_limit: 8g, cpus: 0.5", "/container/resources/limits", json!({"memory": "8589934592", "cpu": "500m"})),
         ("mem_limit: 8g, mem_reservation: 4g", "/container/resources/requests", json!({"memory": "0"})),
         ("ulimits: {memlock: -1}", "/options/ulimits/memlock", json!({"soft": -1, "hard": -1})),
+        ("pids_limit: 50", "/options/pidsMax", json!(50)),
+        ("pids_limit: -1", "/options/pidsMax", json!(null)),
+        ("deploy: {resources: {limits: {pids: 50}}}", "/options/pidsMax", json!(50)),
+        ("oom_score_adj: -500", "/options/oomScoreAdj", json!(-500)),
+        ("logging: {driver: none}", "/options/keepsNoLog", json!(true)),
+        ("platform: linux/arm/v7", "/pod/nodeSelector/kubernetes.io~1arch", json!("arm")),
+        ("depends_on: {db: {condition: service_healthy, required: false}}\n  db: {image: x}", "/podOptions/dependsOn/0",
+            json!({"deployment": "db", "container": "db", "condition": "healthy", "isOptional": true})),
         ("stop_signal: '3'", "/container/lifecycle/stopSignal", json!("SIGQUIT")),
         ("init: true", "/pod/shareProcessNamespace", json!(true)),
         ("depends_on: [db]\n  db: {image: x}", "/podOptions/dependsOn/0/deployment", json!("db")),
@@ -132,7 +140,14 @@ fn only_published_ports_are_public() {
         ("container_name: My_Web, hostname: w.lan\n  b: {image: x, links: ['web:www']}", "/aliases", json!("my_web,w.lan,www")),
         ("extra_hosts: ['a:10.0.0.1', 'b:10.0.0.1']", "/pod/hostAliases", json!([{"ip": "10.0.0.1", "hostnames": ["a", "b"]}])),
         ("extra_hosts: ['board:host-gateway']", "/podOptions/nodeAliases", json!(["board"])),
-        ("dns: 10.0.0.1", "/pod/dnsPolicy", json!("None")),
+        ("network_mode: none", "/podOptions/hasNoNetwork", json!(true)),
+        ("dns: 10.0.0.1\n  b: {image: x}", "/podOptions/nameservers", json!(["10.0.0.1"])),
+        ("dns: 10.0.0.1", "/pod/dnsPolicy", json!(null)),
+        ("dns: 10.0.0.1, network_mode: host", "/pod/dnsConfig/nameservers", json!(["10.0.0.1"])),
+        ("hostname: plex, network_mode: host", "/podOptions/hostname", json!("plex")),
+        ("hostname: My_Host", "/podOptions/hostname", json!("My_Host")),
+        ("hostname: mail, domainname: example.org", "/podOptions/domainName", json!("example.org")),
+        ("\nnetworks: {default: {enable_ipv6: true, ipam: {driver: default}}}", "/podOptions/needsIpv6", json!(true)),
     ]);
 }
 
@@ -269,6 +284,35 @@ fn a_change_replaces_only_the_pods_that_use_it() {
 }
 
 #[test]
+fn only_a_secret_has_the_variables_of_commands() {
+    // `$HOME` is /home/pi.
+    for text in [
+        "command: serve --password $HOME",
+        "command: [serve, '--password=${HOME}']",
+        "entrypoint: [sh, -c, 'serve $HOME']",
+        "healthcheck: {test: 'ping $HOME'}",
+        "healthcheck: {test: [CMD, ping, $HOME]}",
+        "post_start: [{command: 'login $HOME'}]",
+        "pre_stop: [{command: [logout, $HOME]}]",
+        "extends: base\n  base: {image: x, command: serve $HOME}",
+    ] {
+        let translation = attempt(text).expect(text);
+        let objects = json!(translation.objects).to_string();
+        assert!(!objects.contains("/home/pi"), "{text}: {objects}");
+        assert!(
+            find(&translation, "Secret", "web-commands").is_object(),
+            "{text}"
+        );
+    }
+
+    let view = view(&attempt("command: [serve, $HOME, $$HOME]").unwrap());
+    assert_eq!(
+        view["container"]["args"],
+        json!(["serve", "$(CORACLE_WORD_0)", "$$HOME"])
+    );
+}
+
+#[test]
 fn a_shared_network_is_one_pod_that_starts_in_order() {
     let text = "healthcheck: {test: 'true'}
   app: {image: x, network_mode: 'service:web', depends_on: {web: {condition: service_healthy}}}";
@@ -323,6 +367,19 @@ fn refusals_name_the_key_and_the_alternative() {
         ("\n  a: {image: x, network_mode: 'service:web', depends_on: [b]}\n  b: {image: x, depends_on: [web]}", "start together"),
         ("\n  a: {image: x, network_mode: 'service:web', pid: host}", "would also apply to web"),
         ("sysctls: {vm.swappiness: 1}", "whole board"),
+        ("logging: {driver: syslog}", "sends no logs elsewhere"),
+        ("cpuset: '0'", "services.web.cpuset"),
+        ("oom_kill_disable: true", "oom_score_adj"),
+        ("pids_limit: 1", "at least 3"),
+        ("mem_limit: 512", "at least 6m"),
+        ("build: ., pull_policy: build", "builds no images"),
+        ("deploy: {restart_policy: {condition: any, max_attempts: 3}}", "needs the condition on-failure"),
+        ("deploy: {placement: {constraints: [node.hostname == pi]}}", "--node"),
+        ("deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}", "all replicas run on"),
+        ("\n  b: {image: x, network_mode: 'service:web', hostname: b}", "set this key there"),
+        ("\nnetworks: {default: {ipam: {config: [{subnet: 10.0.0.0/24}]}}}", "networks.default.ipam.config"),
+        ("\nnetworks: {default: {driver_opts: {com.docker.network.bridge.enable_icc: 'false'}}}", "no bridge of its own"),
+        ("\nnetworks: {default: {driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}}}", "before each port"),
         ("\nname: kube-system", "choose another name"),
         ("\nx-coracle: {replicate: 2Gi}", "x-coracle.replicate: Coracle does not know"),
         ("\nx-coracle: {replicated: 512m}", "not a size"),
@@ -347,11 +404,10 @@ fn differences_are_warned_of() {
         ("ports: ['80:80']", "built-in ingress"),
         ("ports: ['22:22']", "use port 22 themselves"),
         ("labels: [traefik.enable=true]", "protect nothing"),
-        ("sysctls: [net.ipv4.ip_forward=1]", "--allowed-unsafe-sysctls net.ipv4.ip_forward"),
         ("build: .", "nothing is built"),
         ("\n  b: {build: ., pull_policy: never}", "existing image app-b"),
         ("\nx-coracle: {host_paths: [./mdia]}", "no active service mounts ./mdia"),
-        ("pids_limit: 5", "has no effect"),
+        ("attach: false", "has no effect"),
     ] {
         let warnings = attempt(text).expect(text).warnings;
         assert!(matches!(warnings.as_slice(), [only] if only.contains(expected)), "{text}: {warnings:?}");

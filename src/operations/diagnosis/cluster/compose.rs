@@ -1,11 +1,11 @@
-//! Compose projects that cannot leave their node, and claims that projects have left behind. Pure.
+//! Compose projects that cannot leave their node or keep outdated pods, and claims that projects have left behind. Pure.
 
 use super::objects::name_of;
 use super::{Code, ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use crate::compose::{project_of, stranded};
-use coracle_object::json_fields::{present, text};
-use coracle_records::compose::CLAIM;
+use coracle_object::json_fields::{Fields, present, text};
+use coracle_records::compose::{CLAIM, OUTDATED};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Projects {
     stranded: BTreeMap<String, Cause>,
     with_workloads: BTreeSet<String>,
+    outdated: Vec<ObjectName>,
 }
 
 fn namespace(object: &Value) -> &str {
@@ -31,7 +32,19 @@ impl Projects {
     pub fn add_workload(&mut self, kind: &str, workload: &Value) {
         if kind == "Deployment" && project_of(workload).is_some() {
             self.with_workloads.insert(namespace(workload).to_owned());
+            if workload.field(["metadata", "annotations", OUTDATED]) == "true" {
+                self.outdated.push(name_of(kind, workload));
+            }
         }
+    }
+
+    pub fn outdated(&self) -> impl Iterator<Item = Problem> {
+        self.outdated.iter().map(|deployment| {
+            let cause = Cause::new("this Compose service still runs as before the upgrade")
+                .because("a restart would protect it better: it ignores a key such as `dns` or `network_mode: none`, or the role view can read the variables in its commands")
+                .mend("change the service in its file, for example by a new variable, and change the passwords that its commands have");
+            Problem::new(Code::ComposeServiceOutdated, Severity::Watch, deployment.clone(), cause)
+        })
     }
 
     /// These are warnings, because the node or the pods raise the alarm.

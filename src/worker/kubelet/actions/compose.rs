@@ -4,7 +4,7 @@ use crate::events::Kind;
 use crate::spec::ConfigError;
 use crate::spec::budget::{Budget, ENTRY_BYTES};
 use crate::spec::build::PROBE_COPIES;
-use crate::spec::compose::{readiness_probe, start_period};
+use crate::spec::compose::{SecretWords, readiness_probe, start_period};
 use crate::worker::Worker;
 use coracle_image::Image;
 use coracle_records::compose::ContainerOptions;
@@ -23,6 +23,7 @@ impl Worker {
         container: &Container,
         options: &ContainerOptions,
         image: &Image,
+        secret_words: SecretWords,
         budget: &Budget,
     ) -> Result<(), ConfigError> {
         let (mut probe, mut of_image) = (None, None);
@@ -54,13 +55,16 @@ impl Worker {
             return Ok(());
         };
         service.saved.image_probe = probe;
+        service.saved.secret_words = secret_words;
         service.saved.start_period =
             start_period(&self.pod, &container.name, options, of_image.as_ref());
 
         let directory = self.ctx.dirs.volumes_in_memory(&self.uid);
         let file = state_file(&directory, &container.name);
         fs::create_dir_all(&directory)
-            .and_then(|()| coracle_host::replace(&file, &serde_json::to_vec(&service.saved)?))
+            .and_then(|()| {
+                coracle_host::replace_private(&file, &serde_json::to_vec(&service.saved)?)
+            })
             .map_err(|error| ConfigError(format!("cannot write {}: {error}", file.display())))
     }
 

@@ -235,8 +235,6 @@ impl Worker {
         let options = compose::options(&pod, &container.name).map_err(|e| config(e.0))?;
         let is_service = options.is_some();
         let options = options.unwrap_or_default();
-        self.prepare_service(container, &options, image, &allowance.outputs)
-            .map_err(|e| config(e.0))?;
         let image_config = compose::image_config(&image.config, &options);
         let pod_ip = match &self.state.sandbox {
             Sandbox::Alive { ip } => ip.clone(),
@@ -281,6 +279,11 @@ impl Worker {
             policy: &ctx.policy,
         };
         let mut draft = draft(&inputs).map_err(|e| config(e.to_string()))?;
+        if is_service {
+            let words = compose::take_secret_words(&mut draft.env);
+            self.prepare_service(container, &options, image, words, &allowance.outputs)
+                .map_err(|e| config(e.0))?;
+        }
         if let coracle_runtime::Seccomp::Localhost(path) = &draft.security.seccomp {
             coracle_runtime::seccomp::check_profile(path).map_err(create)?;
         }

@@ -29,7 +29,12 @@ pub struct HookResult {
 
 impl Worker {
     pub(super) fn start_hook(&mut self, container: &Container, attempt: u32, stage: Stage) {
-        let hooks = container.lifecycle.as_ref();
+        let record = self.state.record(&container.name);
+        let own = record.map_or_else(
+            || container.clone(),
+            |record| record.as_started(container).into_owned(),
+        );
+        let hooks = own.lifecycle.as_ref();
         let Some(handler) = hooks.and_then(|l| match stage {
             Stage::PostStart => l.post_start.clone(),
             Stage::PreStop => l.pre_stop.clone(),
@@ -47,7 +52,6 @@ impl Worker {
             },
         };
         let runtime = self.ctx.runtime.clone();
-        let own = container.clone();
         let task = self.hooks.spawn(coracle_containment::inherit(async move {
             let result = run(&runtime, &target, &own, &handler).await;
             HookResult {

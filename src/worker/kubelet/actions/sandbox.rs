@@ -7,6 +7,7 @@ use crate::now_ms;
 use crate::pod::resize::granted;
 use crate::pod::state::Sandbox;
 use crate::spec::build::sandbox_spec;
+use crate::spec::compose::{check_ipv6, pod_options};
 use crate::spec::host_ports::host_ports;
 use crate::spec::hostname;
 use crate::spec::resolv_conf::resolv_conf;
@@ -105,6 +106,9 @@ impl Worker {
             return Ok(self.ctx.facts.ip.to_string());
         }
 
+        let options = pod_options(&self.pod).map_err(|e| e.0)?;
+        check_ipv6(&options, &self.ctx.facts).map_err(|e| e.0)?;
+
         // After a reboot, Services lead to the former address until a server has taken the new status.
         // A proxy may also remember the address of a Compose service that was stopped.
         let mut pods = [&self.pod].into_iter().chain(&stopped);
@@ -120,12 +124,22 @@ impl Worker {
             requested.map_err(|e| e.to_string())?;
         }
 
+        if options.has_no_network {
+            let ip = self.ctx.network.isolate(&self.uid, sandbox.pid).await;
+            return Ok(ip.map_err(|e| e.to_string())?.v4.to_string());
+        }
+
         let ip = self
             .ctx
             .network
             .attach(&self.uid, sandbox.pid, &host_ports(&self.pod))
             .await
             .map_err(|e| e.to_string())?;
+        if !options.nameservers.is_empty() {
+            let network = &self.ctx.network;
+            let set = network.set_resolvers(&self.uid, sandbox.pid, &options.nameservers);
+            set.map_err(|e| e.to_string())?;
+        }
         let addresses: Vec<_> = ip.iter().collect();
         let admitted = self.ctx.policies.admit(&self.pod, &addresses).await;
         admitted.map_err(|e| e.to_string())?;

@@ -3,11 +3,12 @@
 //! `sysctl` and `apparmor` admission handlers.
 
 use crate::pod::state::{PodFailure, containers};
+use crate::spec::compose::is_service;
 use crate::spec::hostname::host_network;
 use crate::spec::security::{AppArmor, SecurityPolicy};
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
-use coracle_records::sysctls::SAFE_SYSCTLS;
+use coracle_records::sysctls::{Namespace, SAFE_SYSCTLS};
 use coracle_runtime::apparmor::{BuiltInProfile, LoadError, is_enabled, is_loaded};
 use k8s_openapi::api::core::v1::Pod;
 use std::path::Path;
@@ -94,7 +95,9 @@ fn check_sysctls(pod: &Pod, allowed: &[String]) -> Result<(), String> {
         // sysctl.d(5) also allows slashes as separators.
         let name = sysctl.name.replace('/', ".");
         let refuse = |why: &str| Err(format!("forbidden sysctl: \"{name}\" {why}"));
+        // Docker allows those of a container's own namespaces. Pod Security still admits only the safe ones.
         let is_safe = SAFE_SYSCTLS.contains(&name.as_str())
+            || is_service(pod) && Namespace::of(&name).is_some()
             || allowed
                 .iter()
                 .any(|pattern| match pattern.strip_suffix('*') {
@@ -180,6 +183,27 @@ mod tests {
                 got.contains(expected) && got.is_empty() == expected.is_empty(),
                 "{spec}: {got}"
             );
+        }
+    }
+
+    #[test]
+    fn a_compose_service_may_set_those_of_its_own_namespaces() {
+        for (name, is_allowed) in [
+            ("net.ipv4.ip_forward", true),
+            ("kernel.sem", true),
+            ("kernel.hostname", false),
+            ("vm.swappiness", false),
+        ] {
+            let mut pod =
+                pod(json!({"securityContext": {"sysctls": [{"name": name, "value": "1"}]}}));
+            check_sysctls(&pod, &[]).unwrap_err();
+
+            let options = (
+                coracle_records::compose::POD_OPTIONS.to_owned(),
+                "{}".to_owned(),
+            );
+            pod.metadata.annotations = Some([options].into());
+            assert_eq!(check_sysctls(&pod, &[]).is_ok(), is_allowed, "{name}");
         }
     }
 

@@ -45,7 +45,7 @@ pub async fn configuration(State(server): State<Server>) -> Response<Body> {
     }}))
 }
 
-fn answer(value: &Value) -> Response<Body> {
+pub fn answer(value: &Value) -> Response<Body> {
     let mut response = Response::new(Body::from(value.to_string()));
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);

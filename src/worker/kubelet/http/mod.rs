@@ -10,6 +10,7 @@ mod info;
 mod log_query;
 mod logs;
 mod ping;
+mod pod_check;
 mod port_forward;
 mod remote;
 mod run;
@@ -60,6 +61,7 @@ pub fn router(ctx: Arc<Context>, pods: Arc<Pods>, stats: Arc<Stats>) -> Router {
         .route("/network/ping", get(ping::echo))
         .route("/network/listeners", get(info::listeners))
         .route("/pods", get(info::pods))
+        .route(coracle_records::compose::CHECK_PATH, post(pod_check::check))
         .route("/runningpods", get(info::running_pods))
         .route("/runningpods/", get(info::running_pods))
         .route("/configz", get(info::configuration))

@@ -7,11 +7,13 @@
 use super::backoff::Backoff;
 use super::record::{ContainerRecord, StopProgress};
 use super::state::PodState;
+use crate::spec::compose::{SecretWords, with_secret_words};
 use coracle_client::token_bucket::{Rate, TokenBucket};
 use coracle_records::compose::{PodOptions, Restart};
 use coracle_records::compose_runs::FINISHED;
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Probe};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, Probe};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::time::Duration;
 
 /// Docker restarts a container at once after a run of this length.
@@ -50,6 +52,7 @@ pub struct SavedState {
     /// The `HEALTHCHECK` of the run's image.
     pub image_probe: Option<Box<Probe>>,
     pub start_period: StartPeriod,
+    pub secret_words: SecretWords,
 }
 
 /// The beginning of a run, in which Docker checks its health more often.
@@ -98,6 +101,18 @@ impl ContainerRecord {
                 now_ms,
             );
         }
+    }
+
+    /// The container with the probes and hooks of its current run.
+    pub fn as_started<'a>(&self, container: &'a Container) -> Cow<'a, Container> {
+        let Some(service) = &self.service else {
+            return Cow::Borrowed(container);
+        };
+        let mut container = with_secret_words(container, &service.saved.secret_words);
+        if let Some(probe) = self.image_probe() {
+            container.to_mut().readiness_probe = Some(probe.clone());
+        }
+        container
     }
 
     pub fn image_probe(&self) -> Option<&Probe> {

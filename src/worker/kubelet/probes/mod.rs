@@ -87,11 +87,8 @@ impl Probes {
             }
             let attempt = *attempt;
             if !self.watched.contains_key(&container.name) {
-                let with_image_probe = record.image_probe().map(|probe| Container {
-                    readiness_probe: Some(probe.clone()),
-                    ..container.clone()
-                });
-                let container = with_image_probe.as_ref().unwrap_or(container);
+                let started = record.as_started(container);
+                let container = started.as_ref();
                 let checks = health::checks(container);
                 if checks.is_empty() {
                     continue;

@@ -5,10 +5,12 @@ use super::env::{Inputs, environment};
 use super::expansion::{expand, unknown_variable};
 use super::pod_resources::limits_of;
 use super::security::SecurityPolicy;
-use super::{ConfigError, NodeInfo, Sources, command, hostname, resources, security};
+use super::{ConfigError, NodeInfo, Sources, command, compose, hostname, resources, security};
 use coracle_image::{ImageConfig, RootFs};
 use coracle_profile::LogProfile;
-use coracle_runtime::{ContainerSpec, Mount, Propagation, SandboxSpec};
+use coracle_runtime::{
+    ContainerSpec, DOMAIN_NAME_SYSCTL, HOSTNAME_SYSCTL, Mount, Propagation, SandboxSpec,
+};
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,12 +28,21 @@ pub fn sandbox_spec(
 ) -> Result<SandboxSpec, String> {
     let text = |value: Option<&String>| value.cloned().unwrap_or_default();
     let spec = pod.spec.as_ref();
+    let options = compose::pod_options(pod).map_err(|error| error.0)?;
+    let names = [
+        (HOSTNAME_SYSCTL, options.hostname),
+        (DOMAIN_NAME_SYSCTL, options.domain_name),
+    ];
+    let names = names
+        .into_iter()
+        .filter_map(|(sysctl, name)| Some((sysctl.to_owned(), name?)));
     let sysctls = spec
         .and_then(|s| s.security_context.as_ref())
         .and_then(|c| c.sysctls.as_ref())
         .into_iter()
         .flatten()
         .map(|s| (s.name.replace('/', "."), s.value.clone()))
+        .chain(names)
         .collect();
     Ok(SandboxSpec {
         pod_uid: text(pod.metadata.uid.as_ref()),

@@ -1,14 +1,14 @@
 //! Converts the options of a Compose service to parts of a container's specification.
 
-use super::ConfigError;
+use super::{ConfigError, NodeInfo};
 use crate::pod::compose::StartPeriod;
 use coracle_image::{HealthCheck, ImageConfig};
 use coracle_records::compose::{
-    ContainerOptions, Device, HealthCheckTiming, POD_OPTIONS, PodOptions,
+    ContainerOptions, Device, HealthCheckTiming, POD_OPTIONS, PodOptions, WORD_PREFIX,
 };
 use coracle_records::compose_control::START_INTERVALS;
-use coracle_runtime::{ContainerSpec, MappedDevice, Rlimit};
-use k8s_openapi::api::core::v1::{ExecAction, Pod, Probe};
+use coracle_runtime::{ContainerSpec, MappedDevice, Resources, Rlimit};
+use k8s_openapi::api::core::v1::{Container, EnvVar, ExecAction, Pod, Probe};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,11 +18,72 @@ const HEALTH_CHECK_TIME: Duration = Duration::from_secs(30);
 /// Docker's default.
 const START_INTERVAL: Duration = Duration::from_secs(5);
 
-/// `None`: the container is no Compose service.
-pub fn options(pod: &Pod, container: &str) -> Result<Option<ContainerOptions>, ConfigError> {
+/// The words of commands that come from a Secret, by the names of their variables.
+pub type SecretWords = BTreeMap<String, String>;
+
+pub fn is_service(pod: &Pod) -> bool {
+    let annotations = pod.metadata.annotations.as_ref();
+    annotations.is_some_and(|all| all.contains_key(POD_OPTIONS))
+}
+
+/// The default for an ordinary pod.
+pub fn pod_options(pod: &Pod) -> Result<PodOptions, ConfigError> {
     let options = PodOptions::of(&pod.metadata)
         .map_err(|error| ConfigError(format!("invalid annotation {POD_OPTIONS}: {error}")))?;
-    Ok(options.and_then(|mut options| options.containers.remove(container)))
+    Ok(options.unwrap_or_default())
+}
+
+/// `None`: the container is no Compose service.
+pub fn options(pod: &Pod, container: &str) -> Result<Option<ContainerOptions>, ConfigError> {
+    Ok(pod_options(pod)?.containers.remove(container))
+}
+
+pub fn check_ipv6(options: &PodOptions, node: &NodeInfo) -> Result<(), ConfigError> {
+    if options.needs_ipv6 && node.cluster_cidr6.is_none() {
+        return Err(ConfigError(
+            "its network has `enable_ipv6`, but the cluster gives pods no IPv6 addresses; remove that key".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Takes them out of the environment, where Docker does not have them.
+pub fn take_secret_words(environment: &mut Vec<String>) -> SecretWords {
+    let taken = environment.extract_if(.., |entry| entry.starts_with(WORD_PREFIX));
+    taken
+        .filter_map(|entry| {
+            let (name, word) = entry.split_once('=')?;
+            Some((name.to_owned(), word.to_owned()))
+        })
+        .collect()
+}
+
+/// The container as its probes and hooks run. Probes replace only literal variables, and hooks replace none.
+pub fn with_secret_words<'a>(container: &'a Container, words: &SecretWords) -> Cow<'a, Container> {
+    if words.is_empty() {
+        return Cow::Borrowed(container);
+    }
+
+    let mut container = container.clone();
+    let variables = words.iter().map(|(name, word)| EnvVar {
+        name: name.clone(),
+        value: Some(word.clone()),
+        value_from: None,
+    });
+    container.env.get_or_insert_default().extend(variables);
+
+    let hooks = container.lifecycle.iter_mut();
+    let hooks = hooks.flat_map(|both| both.post_start.iter_mut().chain(&mut both.pre_stop));
+    let commands = hooks.filter_map(|hook| hook.exec.as_mut()?.command.as_mut());
+    for written in commands.flatten() {
+        let name = written
+            .strip_prefix("$(")
+            .and_then(|rest| rest.strip_suffix(')'));
+        if let Some(word) = name.and_then(|name| words.get(name)) {
+            written.clone_from(word);
+        }
+    }
+    Cow::Owned(container)
 }
 
 /// The user replaces that of the image, so `runAsUser` still overrides it and `runAsNonRoot` still checks it.
@@ -40,24 +101,38 @@ pub fn image_config<'a>(
     image
 }
 
-/// Adds the groups, resource limits and devices.
+/// Adds the groups, limits and devices.
 pub fn extend_spec(
     spec: &mut ContainerSpec,
     pod: &Pod,
     options: &ContainerOptions,
 ) -> Result<(), ConfigError> {
     spec.groups.clone_from(&options.groups);
-    for (name, limit) in &options.ulimits {
-        spec.rlimits.push(Rlimit {
-            resource: format!("RLIMIT_{}", name.to_ascii_uppercase()),
-            soft: limit.soft.cast_unsigned(),
-            hard: limit.hard.cast_unsigned(),
-        });
-    }
-    for device in &options.devices {
-        spec.device_edits.nodes.push(mapped_device(pod, device)?);
+    spec.rlimits.extend(rlimits(options));
+    spec.device_edits.nodes.extend(devices(pod, options)?);
+    extend_resources(&mut spec.resources, options);
+    if options.keeps_no_log {
+        spec.log_files_max = 0;
     }
     Ok(())
+}
+
+pub fn extend_resources(resources: &mut Resources, options: &ContainerOptions) {
+    resources.pids_max = options.pids_max.map(i64::from);
+    resources.oom_score_adj = options.oom_score_adj.unwrap_or(resources.oom_score_adj);
+}
+
+pub fn rlimits(options: &ContainerOptions) -> impl Iterator<Item = Rlimit> {
+    options.ulimits.iter().map(|(name, limit)| Rlimit {
+        resource: format!("RLIMIT_{}", name.to_ascii_uppercase()),
+        soft: limit.soft.cast_unsigned(),
+        hard: limit.hard.cast_unsigned(),
+    })
+}
+
+pub fn devices(pod: &Pod, options: &ContainerOptions) -> Result<Vec<MappedDevice>, ConfigError> {
+    let devices = options.devices.iter();
+    devices.map(|device| mapped_device(pod, device)).collect()
 }
 
 fn mapped_device(pod: &Pod, device: &Device) -> Result<MappedDevice, ConfigError> {

@@ -11,9 +11,12 @@ const HOSTNAME_BYTES_MAX: usize = 63;
 const FQDN_BYTES_MAX: usize = 64;
 
 /// The pod's short host name: `hostnameOverride` unchanged, `hostname`, or the pod's name truncated to the kernel's
-/// limit. With `hostNetwork`, the node's name.
+/// limit. With `hostNetwork`, the node's name. A Compose service may name another.
 pub fn hostname(pod: &Pod, node_name: &str) -> String {
     let spec = pod.spec.as_ref();
+    if let Some(of_service) = service_options(pod).and_then(|options| options.hostname) {
+        return of_service;
+    }
     if host_network(pod) {
         return node_name.to_string();
     }
@@ -32,6 +35,11 @@ pub fn hostname(pod: &Pod, node_name: &str) -> String {
         .unwrap_or(&name)
         .trim_end_matches(['-', '.'])
         .to_string()
+}
+
+/// A pod with invalid options gets no sandbox.
+fn service_options(pod: &Pod) -> Option<PodOptions> {
+    PodOptions::of(&pod.metadata).ok()?
 }
 
 fn hostname_override(pod: &Pod) -> Option<&str> {
@@ -77,7 +85,8 @@ pub fn hosts(pod: &Pod, ips: &[String], node_name: &str, host: &str) -> String {
         format!("# Kubernetes-managed hosts file (host network).\n{host}")
     } else {
         let hostname = hostname(pod, node_name);
-        let names = match domain(pod) {
+        let of_service = service_options(pod).and_then(|options| options.domain_name);
+        let names = match of_service.or_else(|| domain(pod)) {
             None => hostname,
             Some(domain) => format!("{hostname}.{domain}\t{hostname}"),
         };

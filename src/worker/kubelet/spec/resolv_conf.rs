@@ -1,6 +1,7 @@
 //! `/etc/resolv.conf` of a pod.
 //! <https://kubernetes.io/docs/concepts/services-networking/dns-pod-service/#pod-s-dns-policy>
 
+use super::compose::is_service;
 use super::hostname::host_network;
 use k8s_openapi::api::core::v1::{Pod, PodDNSConfigOption};
 use std::collections::BTreeSet;
@@ -38,6 +39,10 @@ pub fn resolv_conf(pod: &Pod, host: &str, cluster: IpAddr) -> ResolvConf {
         _ => ResolvConf::of_cluster(pod, host, cluster),
     };
     if let Some(config) = spec.and_then(|s| s.dns_config.as_ref()) {
+        // Docker's `dns_search` replaces the host's domains.
+        if is_service(pod) && config.searches.is_some() {
+            resolver.searches.retain(|domain| domain.ends_with(DOMAIN));
+        }
         resolver
             .nameservers
             .extend(config.nameservers.iter().flatten().cloned());
@@ -211,6 +216,18 @@ mod tests {
         ] {
             assert_eq!(of(&spec).text(), expected, "{spec}");
         }
+    }
+
+    #[test]
+    fn the_domains_of_a_compose_service_replace_those_of_the_host() {
+        let annotations = json!({coracle_records::compose::POD_OPTIONS: "{}"});
+        let pod = json!({
+            "metadata": {"namespace": "shop", "annotations": annotations},
+            "spec": {"containers": [], "dnsConfig": {"searches": ["office"]}},
+        });
+        let pod = serde_json::from_value(pod).unwrap();
+        let text = resolv_conf(&pod, HOST, "10.43.0.10".parse().unwrap()).text();
+        assert_eq!(text, CLUSTER.replace(" lan", " office"));
     }
 
     #[test]

@@ -3,11 +3,14 @@
 use super::cache::Key;
 use super::stored_answer::StoredAnswer;
 use super::wire;
+use crate::veth;
+use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, UdpSocket};
 
 /// Timeout of a resolver: for its datagram, and again for the TCP answer if the datagram was truncated.
 const TIMEOUT: Duration = Duration::from_millis(1500);
@@ -59,11 +62,17 @@ fn answer(message: &[u8], id: u16, key: &Key, edns: bool) -> Option<Response> {
 }
 
 /// Each question uses its own socket, so that an attacker who forges answers also has to guess the port (RFC 5452).
-pub async fn query(server: SocketAddr, key: &Key, edns: bool) -> io::Result<Response> {
-    let response = tokio::time::timeout(TIMEOUT, query_udp(server, key, edns)).await??;
+/// `pod` is the network namespace that the question leaves from, unless that is the node's.
+pub async fn query(
+    server: SocketAddr,
+    pod: Option<&Arc<File>>,
+    key: &Key,
+    edns: bool,
+) -> io::Result<Response> {
+    let response = tokio::time::timeout(TIMEOUT, query_udp(server, pod, key, edns)).await??;
     match response {
         Response::Answer(found) if found.is_truncated() => {
-            let complete = tokio::time::timeout(TIMEOUT, query_tcp(server, key, edns)).await;
+            let complete = tokio::time::timeout(TIMEOUT, query_tcp(server, pod, key, edns)).await;
             // If the server does not accept TCP, the client gets the truncated answer.
             Ok(complete
                 .ok()
@@ -74,12 +83,31 @@ pub async fn query(server: SocketAddr, key: &Key, edns: bool) -> io::Result<Resp
     }
 }
 
-async fn query_udp(server: SocketAddr, key: &Key, edns: bool) -> io::Result<Response> {
+/// A socket stays in the namespace in which it was created.
+async fn open_socket<T: Send + 'static>(
+    pod: Option<&Arc<File>>,
+    open: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let Some(namespace) = pod else {
+        return open();
+    };
+    let opened = veth::in_namespace(namespace.clone(), veth::POD_LINK.to_owned(), || Ok(open()));
+    opened.await.map_err(io::Error::other)?
+}
+
+async fn query_udp(
+    server: SocketAddr,
+    pod: Option<&Arc<File>>,
+    key: &Key,
+    edns: bool,
+) -> io::Result<Response> {
     let any = match server {
         SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = open_socket(pod, move || std::net::UdpSocket::bind((any, 0))).await?;
+    socket.set_nonblocking(true)?;
+    let socket = UdpSocket::from_std(socket)?;
     socket.connect(server).await?;
     let id = rand::random();
     socket.send(&message(id, key, edns)).await?;
@@ -93,8 +121,17 @@ async fn query_udp(server: SocketAddr, key: &Key, edns: bool) -> io::Result<Resp
     }
 }
 
-async fn query_tcp(server: SocketAddr, key: &Key, edns: bool) -> io::Result<Response> {
-    let mut stream = TcpStream::connect(server).await?;
+async fn query_tcp(
+    server: SocketAddr,
+    pod: Option<&Arc<File>>,
+    key: &Key,
+    edns: bool,
+) -> io::Result<Response> {
+    let open = move || match server {
+        SocketAddr::V4(_) => TcpSocket::new_v4(),
+        SocketAddr::V6(_) => TcpSocket::new_v6(),
+    };
+    let mut stream = open_socket(pod, open).await?.connect(server).await?;
     let id = rand::random();
     let question = message(id, key, edns);
     let mut framed = (question.len() as u16).to_be_bytes().to_vec();

@@ -44,6 +44,7 @@ impl Stream {
 }
 
 impl LogWriter {
+    /// With `files_max` 0, the file stays empty.
     pub fn open(path: &Path, bytes_max: u64, files_max: u32) -> io::Result<LogWriter> {
         let file = create(path)?;
         let bytes = file.metadata()?.len();
@@ -62,6 +63,9 @@ impl LogWriter {
     /// Appends output of a stream, in chunks of any size. Lines of one chunk get the same time and are written
     /// together.
     pub fn write(&mut self, stream: Stream, mut data: &[u8]) {
+        if self.files_max == 0 {
+            return;
+        }
         if self.checked.elapsed() >= CHECK_INTERVAL {
             self.checked = Instant::now();
             self.reopen_if_deleted();

@@ -28,6 +28,7 @@ mod program;
 mod root;
 mod server;
 mod sys;
+mod trial;
 mod ulimits;
 mod user_namespace;
 mod volumes;
@@ -37,6 +38,7 @@ pub(crate) use host_runtime::STATE as HOST_RUNTIME_STATE;
 pub use confinement::{is_in_kernel_file_system, normalize};
 pub use root::resolve_in_container;
 pub use sys::set_non_blocking;
+pub use trial::{ContainerTrial, try_pod};
 
 use super::cgroups;
 use super::protocol::{CONFIG_FILE, PID_FILE, SOCKET_FILE, ShimConfig};

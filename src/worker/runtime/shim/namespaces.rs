@@ -1,8 +1,9 @@
 //! The pod's namespaces. The shim creates them and its containers join them.
 
 use super::user_namespace;
-use crate::types::SandboxSpec;
+use crate::types::{DOMAIN_NAME_SYSCTL, HOSTNAME_SYSCTL, SandboxSpec};
 use coracle_host::mounts::{self, Mount};
+use coracle_records::sysctls::Namespace;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use std::path::{Path, PathBuf};
@@ -17,12 +18,19 @@ const NETWORK_SYSCTLS: [(&str, &str); 2] = [
     ("net.ipv4.ping_group_range", "0 2147483647"),
 ];
 
+/// A pod with one of these sysctls has its own names, also on the host's network.
+const NAME_SYSCTLS: [&str; 2] = [HOSTNAME_SYSCTL, DOMAIN_NAME_SYSCTL];
+
 /// Creates and sets up the namespaces; `directory` is the pod's run directory.
 pub fn create(spec: &SandboxSpec, directory: &Path) -> Result<(), String> {
     let mut flags = CloneFlags::empty();
     if !spec.host_network {
         // A pod on the host's network has the host's name, as in upstream.
         flags |= CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS;
+    }
+    let mut sysctls = spec.sysctls.iter();
+    if sysctls.any(|(name, _)| NAME_SYSCTLS.contains(&name.as_str())) {
+        flags |= CloneFlags::CLONE_NEWUTS;
     }
     if !spec.host_ipc {
         flags |= CloneFlags::CLONE_NEWIPC;
@@ -77,6 +85,25 @@ pub fn create(spec: &SandboxSpec, directory: &Path) -> Result<(), String> {
         )
     };
     result.map_err(|e| format!("mounting the pod's /dev/shm: {e}"))?;
+    set_sysctls(spec)
+}
+
+/// Sets the pod's sysctls in new namespaces, which end with their thread.
+pub fn try_sysctls(spec: &SandboxSpec) -> Result<(), String> {
+    let trial = || {
+        unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)
+            .map_err(|e| format!("creating namespaces to try the sysctls: {e}"))?;
+        set_sysctls(spec)
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, trial);
+        let thread = thread.map_err(|e| format!("starting a thread to try the sysctls: {e}"))?;
+        let result = thread.join();
+        result.unwrap_or_else(|_| Err("the trial of the sysctls has failed".to_owned()))
+    })
+}
+
+fn set_sysctls(spec: &SandboxSpec) -> Result<(), String> {
     if !spec.host_network {
         for (name, value) in NETWORK_SYSCTLS {
             // Older kernels lack these settings and do not need them.
@@ -117,11 +144,11 @@ fn mounts_below(mounts: Vec<Mount>, directory: &Path) -> Vec<PathBuf> {
 
 /// Sets a sysctl, if it belongs to the pod's own namespaces. All others would change the host.
 fn set_sysctl(spec: &SandboxSpec, name: &str, value: &str) -> Result<(), String> {
-    let namespaced = (name.starts_with("net.") && !spec.host_network)
-        || (["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."]
-            .iter()
-            .any(|prefix| name.starts_with(prefix))
-            && !spec.host_ipc);
+    let namespaced = match Namespace::of(name) {
+        Some(Namespace::Network) => !spec.host_network,
+        Some(Namespace::Ipc) => !spec.host_ipc,
+        None => NAME_SYSCTLS.contains(&name),
+    };
     if !namespaced || name.contains("..") || name.contains('/') {
         return Err(format!(
             "sysctl {name:?} does not belong to the pod's own namespaces"

@@ -1,6 +1,7 @@
 //! Keeps the limits that Pod Security takes as harmless within those that containers have on this host.
 
 use crate::Rlimit;
+use crate::own_capabilities::is_held;
 use coracle_records::compose::ULIMITS;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 
@@ -20,6 +21,43 @@ const RESOURCES: [(&str, Resource); 13] = [
     ("sigpending", Resource::RLIMIT_SIGPENDING),
     ("stack", Resource::RLIMIT_STACK),
 ];
+
+/// capabilities(7)
+const CAP_SYS_RESOURCE: usize = 24;
+const FILES_MAX_FILE: &str = "/proc/sys/fs/nr_open";
+
+/// Fails if the kernel would refuse one of the limits.
+pub fn check(limits: &[Rlimit]) -> Result<(), String> {
+    let unreadable = |error| format!("reading the limits of the host: {error}");
+    let mut limits = limits.to_vec();
+    keep_within_host(&mut limits).map_err(unreadable)?;
+
+    for (name, resource) in RESOURCES {
+        let full_name = format!("RLIMIT_{}", name.to_ascii_uppercase());
+        let Some(limit) = limits.iter().find(|limit| limit.resource == full_name) else {
+            continue;
+        };
+        let (_, inherited) = getrlimit(resource).map_err(unreadable)?;
+        let most = if inherited != RLIM_INFINITY && !is_held(CAP_SYS_RESOURCE) {
+            inherited
+        } else if name == "nofile" {
+            files_max()?
+        } else {
+            u64::MAX
+        };
+        if limit.hard > most {
+            return Err(format!("the ulimit {name} cannot exceed {most}"));
+        }
+    }
+    Ok(())
+}
+
+fn files_max() -> Result<u64, String> {
+    let text = std::fs::read_to_string(FILES_MAX_FILE);
+    let text = text.map_err(|error| format!("reading {FILES_MAX_FILE}: {error}"))?;
+    let number = text.trim().parse();
+    number.map_err(|error| format!("{FILES_MAX_FILE}: {error}"))
+}
 
 /// Containers inherit the limits of this process.
 pub fn keep_within_host(limits: &mut [Rlimit]) -> nix::Result<()> {

@@ -1,9 +1,10 @@
 //! Validates the annotation with the options of Compose services. Kubelets act on it as on the spec, so it is immutable.
 
 use crate::kinds::FieldError;
-use coracle_object::json_fields::{Fields, list, map, present, text};
+use coracle_object::json_fields::{Fields, boolean, list, map, present, text};
 use coracle_records::compose::{
-    CLAIM, ContainerOptions, POD_OPTIONS, PodOptions, Restart, ULIMITS,
+    CLAIM, ContainerOptions, HOSTNAME_BYTES_MAX, NAMESERVERS_MAX, POD_OPTIONS, PodOptions, Restart,
+    ULIMITS,
 };
 use serde_json::Value;
 
@@ -48,7 +49,34 @@ pub fn validate(pod: &Value) -> Vec<FieldError> {
             .err()
             .map(|why| error(&format!("container {name:?}: {why}")))
     };
-    options.containers.iter().filter_map(check).collect()
+    let of_containers = options.containers.iter().filter_map(check);
+    of_containers
+        .chain(check_network(pod, &options).err().map(error))
+        .collect()
+}
+
+fn check_network(pod: &Value, options: &PodOptions) -> Result<(), &'static str> {
+    let needs_own = options.has_no_network || !options.nameservers.is_empty();
+    require(
+        !needs_own || !boolean(pod, "/spec/hostNetwork"),
+        "hasNoNetwork and nameservers may not be set together with hostNetwork",
+    )?;
+    require(
+        options.nameservers.len() <= NAMESERVERS_MAX,
+        "it has too many nameservers",
+    )?;
+    let is_name = |name: &String| {
+        (1..=HOSTNAME_BYTES_MAX).contains(&name.len())
+            && name.chars().all(|letter| letter.is_ascii_graphic())
+    };
+    require(
+        options
+            .hostname
+            .iter()
+            .chain(&options.domain_name)
+            .all(is_name),
+        "hostname and domainName must have 1 to 64 visible ASCII characters",
+    )
 }
 
 fn require(holds: bool, rule: &'static str) -> Result<(), &'static str> {
@@ -89,6 +117,13 @@ fn check_limits(options: &ContainerOptions) -> Result<(), &'static str> {
     require(
         options.restarts_max.is_none() || options.restart == Restart::OnFailure,
         "restartsMax needs the restart policy on-failure",
+    )?;
+    require(options.pids_max != Some(0), "pidsMax must be at least 1")?;
+    require(
+        options
+            .oom_score_adj
+            .is_none_or(|score| (-1000..=1000).contains(&score)),
+        "oomScoreAdj must be between -1000 and 1000",
     )?;
     if let Some(timing) = &options.image_health_check {
         let values = [

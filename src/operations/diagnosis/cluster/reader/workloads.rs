@@ -104,6 +104,7 @@ impl Reader<'_> {
         }
 
         self.problems.extend(projects.stranded());
+        self.problems.extend(projects.outdated());
         self.projects = is_complete.then_some(projects);
 
         self.judge_jobs(jobs, &schedules, &templates);

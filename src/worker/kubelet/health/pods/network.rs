@@ -5,6 +5,7 @@ use crate::Context;
 use crate::health::findings::{Finding, LONG};
 use crate::health::{read_if_present, routes};
 use crate::manager::PodView;
+use crate::spec::compose::pod_options;
 use coracle_node_health::HostCode::{PodNetworkBroken, PodStalled};
 use std::collections::BTreeSet;
 use std::io;
@@ -46,7 +47,8 @@ impl History {
         }
 
         let table = |name: &str| read_if_present(format!("/proc/{pid}/net/{name}"));
-        if table("route")?.is_some_and(|routes| is_cut_off(&routes)) {
+        let has_network = !pod_options(&view.pod).is_ok_and(|options| options.has_no_network);
+        if has_network && table("route")?.is_some_and(|routes| is_cut_off(&routes)) {
             found.push(Finding::new(
                 PodNetworkBroken,
                 "has lost its default route, its address or its link",

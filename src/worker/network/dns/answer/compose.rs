@@ -67,6 +67,15 @@ pub fn addresses(name: &str, asker: &Asker, view: &View) -> Option<BTreeSet<IpAd
     Some(all(found))
 }
 
+/// Whether all of its networks are internal. Its questions could carry data out of them.
+pub fn is_internal(asker: &Asker, view: &View) -> bool {
+    let service = view.service(&asker.namespace, &asker.service);
+    let own = service.and_then(|service| service.memberships.as_deref());
+    own.is_some_and(|own| {
+        !own.networks.is_empty() && own.networks.values().all(|network| network.is_internal)
+    })
+}
+
 /// The Services that `NAME.NAMESPACE.svc` leads to.
 fn by_long_name<'a>(name: &str, namespace: &str, view: &'a View) -> Vec<&'a ServiceEndpoints> {
     let has_alias =

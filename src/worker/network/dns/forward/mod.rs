@@ -1,4 +1,4 @@
-//! Resolves names outside the cluster from the cache or with resolvers: the node's, or those of one domain.
+//! Resolves names outside the cluster from the cache or with resolvers: the node's, or those of one domain or pod.
 
 mod outage;
 
@@ -7,7 +7,7 @@ use super::exchange::{self, Response};
 use super::health::Health;
 use super::query_limit::QueryLimit;
 use super::request::Request;
-use super::resolvers::Resolvers;
+use super::resolvers::{PORT, Resolvers};
 use super::stored_answer::StoredAnswer;
 use coracle_dns_rules::Upstream;
 use coracle_node_health::duties::Duty;
@@ -15,8 +15,9 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
+use std::fs::File;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -36,6 +37,8 @@ pub struct Forwarder {
     /// `None` for the node's resolvers.
     zone: Option<String>,
     duty: Duty,
+    /// The network namespace of the pod that has named the resolvers. They are no duty of the node.
+    pod: Option<Arc<File>>,
     pub(super) limit: QueryLimit,
 }
 
@@ -75,6 +78,15 @@ impl Forwarder {
         })
     }
 
+    /// As under Docker, nothing is cached, and the questions obey the pod's routes and policies, such as those of a VPN.
+    pub(crate) fn for_pod(servers: &[IpAddr], namespace: Arc<File>) -> Arc<Forwarder> {
+        let servers = servers.iter().map(|server| SocketAddr::new(*server, PORT));
+        Arc::new(Forwarder {
+            pod: Some(namespace),
+            ..Forwarder::with_resolvers(Resolvers::fixed(servers.collect()), 0)
+        })
+    }
+
     fn with_resolvers(resolvers: Resolvers, cache_bytes: usize) -> Forwarder {
         let inner = Mutex::new(Inner {
             resolvers,
@@ -89,6 +101,7 @@ impl Forwarder {
             failure: Notify::new(),
             zone: None,
             duty: outage::FORWARDING,
+            pod: None,
             limit: QueryLimit::default(),
         }
     }
@@ -135,7 +148,9 @@ impl Forwarder {
         if answer.as_ref().is_some_and(|answer| answer.is_conclusive()) {
             inner.last_answered = Some(key.clone());
             inner.last_failed = None;
-            self.duty.succeeded();
+            if self.pod.is_none() {
+                self.duty.succeeded();
+            }
         } else {
             inner.last_failed = Some(key.clone());
             self.failure.notify_one();
@@ -179,7 +194,7 @@ impl Forwarder {
         // Clients that want signatures (DNSSEC) need EDNS.
         let mut edns = key.dnssec || self.inner().health.use_edns(server, Instant::now());
         loop {
-            let response = exchange::query(server, key, edns).await?;
+            let response = exchange::query(server, self.pod.as_ref(), key, edns).await?;
             let mut inner = self.inner();
             match response {
                 Response::Answer(answer) => {

@@ -13,7 +13,7 @@ use crate::catalog::Catalog;
 use crate::lease::Leases;
 use hickory_proto::op::{Message, Query};
 use parking_lot::Mutex;
-use route::Route;
+use route::{Outside, Route};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -53,6 +53,7 @@ pub struct Pending {
     request: Request,
     transport: Transport,
     route: Route,
+    outside: Outside,
 }
 
 /// Answers questions about names inside and outside the cluster.
@@ -103,7 +104,8 @@ impl Server {
         let bytes_max = transport.bytes_max(&request);
         let for_service =
             client.and_then(|client| self.route_for_service(&request.question, client));
-        let Some(route) = for_service.or_else(|| self.route(&request.question)) else {
+        let outside = self.outside_for(client);
+        let Some(route) = for_service.or_else(|| self.route(&request.question, &outside)) else {
             return Step::Answer(failure(&request));
         };
 
@@ -120,6 +122,7 @@ impl Server {
             request,
             transport,
             route,
+            outside,
         }))
     }
 
@@ -132,7 +135,12 @@ impl Server {
 
     pub async fn resolve(&self, pending: Pending) -> Vec<u8> {
         let answer = self
-            .follow(&pending.request, pending.transport, pending.route)
+            .follow(
+                &pending.request,
+                pending.transport,
+                pending.route,
+                &pending.outside,
+            )
             .await;
         answer.unwrap_or_else(|| failure(&pending.request))
     }
@@ -143,6 +151,7 @@ impl Server {
         request: &Request,
         transport: Transport,
         mut route: Route,
+        outside: &Outside,
     ) -> Option<Vec<u8>> {
         let bytes_max = transport.bytes_max(request);
         let mut question = request.question.clone();
@@ -173,7 +182,7 @@ impl Server {
                     break reply;
                 }
             }
-            route = self.route(&question)?;
+            route = self.route(&question, outside)?;
         };
 
         reply.answers.splice(0..0, aliases);

@@ -27,6 +27,16 @@ pub enum Route {
     Wait,
 }
 
+/// Who answers a client's questions for names outside the cluster.
+#[derive(Debug, Clone)]
+pub enum Outside {
+    /// The rules of the LAN, and the node's resolvers.
+    Node,
+    /// The resolvers that a Compose service has named.
+    Own(Arc<Forwarder>),
+    Nobody,
+}
+
 #[derive(Debug)]
 pub struct Forwarding {
     pub forwarder: Arc<Forwarder>,
@@ -65,8 +75,39 @@ impl Server {
         Some(Route::Reply(reply))
     }
 
+    pub(super) fn outside_for(&self, client: Option<IpAddr>) -> Outside {
+        let (Some(IpAddr::V4(client)), Some(leases)) = (client, &self.leases) else {
+            return Outside::Node;
+        };
+        let leases = leases.lock();
+        if leases.has_own_resolvers(client) {
+            return leases
+                .forwarder(client)
+                .map_or(Outside::Nobody, Outside::Own);
+        }
+        match leases.asker(client) {
+            Some(asker) if compose::is_internal(&asker, &self.catalog.view()) => Outside::Nobody,
+            _ => Outside::Node,
+        }
+    }
+
     /// `None`: the question fails.
-    pub(super) fn route(&self, question: &Query) -> Option<Route> {
+    pub(super) fn route(&self, question: &Query, outside: &Outside) -> Option<Route> {
+        let forwarder = match outside {
+            Outside::Node => return self.route_by_rules(question),
+            Outside::Own(forwarder) => Some(forwarder.clone()),
+            Outside::Nobody => None,
+        };
+        route_of(self.cluster_lookup(question)?).or_else(|| {
+            Some(Route::Forward(Forwarding {
+                forwarder: forwarder?,
+                rewritten: None,
+                cache_seconds: 0,
+            }))
+        })
+    }
+
+    fn route_by_rules(&self, question: &Query) -> Option<Route> {
         let domains = self.lan.domains.borrow().clone();
         let rules_come_first =
             domains.rules.may_change_cluster_names() && names::parse(question.name()).is_some();

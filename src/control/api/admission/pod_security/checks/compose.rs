@@ -45,6 +45,13 @@ pub fn ulimits(pod: &CheckedPod<'_>) -> Option<Violation> {
     })
 }
 
+/// It would make the kernel end the host's programs and other pods first.
+pub fn oom_score(pod: &CheckedPod<'_>) -> Option<Violation> {
+    forbid(pod, "OOM score", "set a negative oomScoreAdj", |options| {
+        options.oom_score_adj.is_some_and(|score| score < 0)
+    })
+}
+
 pub fn user(pod: &CheckedPod<'_>) -> Option<Violation> {
     if pod.is_exempt_by_user_namespace() {
         return None;

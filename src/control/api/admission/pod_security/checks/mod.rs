@@ -47,6 +47,7 @@ const CHECKS: &[(Check, &[Level], RangeInclusive<u64>)] = &[
     (profiles::required_seccomp, RESTRICTED, 19..=LATEST),
     (compose::devices, BOTH, 0..=LATEST),
     (compose::ulimits, BOTH, 0..=LATEST),
+    (compose::oom_score, BOTH, 0..=LATEST),
     (compose::user, RESTRICTED, 0..=LATEST),
 ];
 

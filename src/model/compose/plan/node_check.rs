@@ -1,0 +1,86 @@
+//! Which pods a node must approve before a change, and which nodes are asked.
+
+use super::preflight::containers;
+use super::{Survey, TEMPLATE, name, options};
+use crate::translate::ARCHITECTURE;
+use coracle_object::conditions::has_condition;
+use coracle_object::json_fields::{Fields, list, present, text};
+use coracle_records::compose::CHECKS_FEATURE;
+use coracle_records::sysctls::SAFE_SYSCTLS;
+use serde_json::Value;
+
+const NAMED_NODE: &str = "/spec/template/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution\
+                          /nodeSelectorTerms/0/matchFields/0/values/0";
+const SYSCTLS: &str = "/spec/template/spec/securityContext/sysctls";
+const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
+
+/// Whether the Deployment has a setting that some nodes reject.
+pub fn depends_on_node(deployment: &Value) -> bool {
+    let template = deployment.field(TEMPLATE);
+    let has_field = |container: &Value| {
+        [
+            "/securityContext/capabilities",
+            "/securityContext/appArmorProfile",
+            "/resources/limits",
+        ]
+        .iter()
+        .any(|pointer| present(container, pointer))
+    };
+    let options = options(deployment);
+    let mut of_containers = options.containers.values();
+
+    needs_feature(deployment)
+        || present(deployment, SYSCTLS)
+        || template
+            .field(["spec", "nodeSelector", ARCHITECTURE])
+            .is_string()
+        || containers(template).any(has_field)
+        || of_containers.any(|own| !own.ulimits.is_empty() || !own.devices.is_empty())
+}
+
+/// Whether its pods start only if their node and the leader have [`CHECKS_FEATURE`].
+pub fn needs_feature(deployment: &Value) -> bool {
+    let options = options(deployment);
+    let mut sysctls = list(deployment, SYSCTLS).iter();
+    options != options.basic()
+        || sysctls.any(|sysctl| !SAFE_SYSCTLS.contains(&text(sysctl, "/name")))
+}
+
+pub fn has_feature(node: &Value) -> bool {
+    let mut features = list(node, "/status/declaredFeatures").iter();
+    features.any(|feature| feature == CHECKS_FEATURE)
+}
+
+/// A running server that could not start such pods as the leader.
+pub fn outdated_server(nodes: &[Value]) -> Option<&Value> {
+    nodes.iter().find(|node| {
+        node.field(["metadata", "labels", SERVER_LABEL]).is_string()
+            && has_condition(node, "Ready")
+            && !has_feature(node)
+    })
+}
+
+impl Survey {
+    /// The ready ones of the nodes that may get the Deployment's pods: the named one, that of the project, or else all.
+    pub fn candidates<'a>(&self, deployment: &Value, nodes: &'a [Value]) -> Vec<&'a Value> {
+        let is_ready = |node: &&Value| has_condition(node, "Ready");
+        let ready = || nodes.iter().filter(is_ready);
+        let named = text(deployment, NAMED_NODE);
+        if !named.is_empty() {
+            return ready().filter(|node| name(node) == named).collect();
+        }
+
+        let has_project = |node: &&Value| {
+            let mut own = self
+                .pods
+                .iter()
+                .filter(|pod| !super::service_of(pod).is_empty());
+            own.any(|pod| text(pod, "/spec/nodeName") == name(node))
+        };
+        if nodes.iter().any(|node| has_project(&node)) {
+            ready().filter(has_project).collect()
+        } else {
+            ready().collect()
+        }
+    }
+}

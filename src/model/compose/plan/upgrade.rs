@@ -1,0 +1,127 @@
+//! Keeps an upgrade of Coracle from restarting the services of the manifests folder.
+//!
+//! The folder translates its files again at each start, and 0.4.0 ignored some keys that now change a pod's template.
+//! Such a service keeps its pods until its own settings change.
+
+use super::{Survey, TEMPLATE, Wanted, is_deployment, template_options};
+use crate::names::short_hash;
+use crate::translate::commands::{SECRET_SUFFIX, Syntax};
+use crate::translate::{ARCHITECTURE, CHECKSUM};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_records::compose::{OUTDATED, POD_OPTIONS};
+use serde_json::{Value, json};
+
+/// A hash of the pod template that the files of a Compose service have last asked for.
+/// - On: Deployment
+/// - Set by: The manifests folder; editor
+/// - Section: Names that Coracle sets
+const WANTED_TEMPLATE: &str = "coracle.dev/compose-template";
+
+const COMMANDS: [(&str, Syntax); 6] = [
+    ("/command", Syntax::Expanded),
+    ("/args", Syntax::Expanded),
+    ("/readinessProbe/exec/command", Syntax::Expanded),
+    ("/startupProbe/exec/command", Syntax::Expanded),
+    ("/lifecycle/postStart/exec/command", Syntax::Verbatim),
+    ("/lifecycle/preStop/exec/command", Syntax::Verbatim),
+];
+
+impl Survey {
+    /// Gives such Deployments their live templates, and marks them for `coracle status`.
+    pub fn keep_pods_from_before_upgrade(&mut self) {
+        let (deployments, others): (Vec<&mut Wanted>, Vec<&mut Wanted>) = self
+            .wanted
+            .iter_mut()
+            .partition(|wanted| is_deployment(&wanted.object));
+        let secrets: Vec<&Value> = others
+            .iter()
+            .map(|wanted| &wanted.object)
+            .filter(|object| text(object, "/kind") == "Secret")
+            .collect();
+
+        for deployment in deployments {
+            deployment.keep_template(&secrets);
+        }
+    }
+}
+
+impl Wanted {
+    fn keep_template(&mut self, secrets: &[&Value]) {
+        let path = ["metadata", "annotations", WANTED_TEMPLATE];
+        let hash = short_hash(&self.object.field(TEMPLATE).to_string());
+        self.object.set(path, hash.as_str());
+        if !self.has_new_template() {
+            return;
+        }
+        let (Some(live), Some(predicted)) = (&self.live, &mut self.predicted) else {
+            return;
+        };
+
+        let is_edited = live.field(path).as_str().is_some_and(|last| last != hash);
+        let template = live.field(TEMPLATE);
+        if is_edited || basic(template, secrets) != basic(predicted.field(TEMPLATE), secrets) {
+            return;
+        }
+        predicted.set(TEMPLATE, template.clone());
+        self.object.set(TEMPLATE, template.clone());
+        self.object
+            .set(["metadata", "annotations", OUTDATED], "true");
+    }
+}
+
+/// The part of a template that is the same in the translation of 0.4.0.
+fn basic(template: &Value, secrets: &[&Value]) -> Value {
+    let mut basic = template.clone();
+    let annotation = |key| ["metadata", "annotations", key];
+    basic.set(
+        annotation(POD_OPTIONS),
+        json!(template_options(template).basic()),
+    );
+    let checksum = template.field(annotation(CHECKSUM)).as_str();
+    basic.set(
+        annotation(CHECKSUM),
+        json!(checksum.and_then(|all| all.split('.').next())),
+    );
+
+    basic.set(["spec", "nodeSelector", ARCHITECTURE], Value::Null);
+    if template.field(["spec", "hostNetwork"]) != true {
+        basic.set(["spec", "dnsPolicy"], Value::Null);
+        basic.set(["spec", "dnsConfig", "nameservers"], Value::Null);
+    }
+    for pointer in ["/spec/initContainers", "/spec/containers"] {
+        let containers = basic.pointer_mut(pointer).and_then(Value::as_array_mut);
+        for container in containers.into_iter().flatten() {
+            insert_secret_words(container, secrets);
+        }
+    }
+    basic
+}
+
+fn insert_secret_words(container: &mut Value, secrets: &[&Value]) {
+    let name = format!("{}{SECRET_SUFFIX}", text(container, "/name"));
+    let mut sources = container
+        .field("envFrom")
+        .as_array()
+        .cloned()
+        .unwrap_or_default();
+    sources.retain(|source| text(source, "/secretRef/name") != name);
+    container.set("envFrom", sources);
+
+    let Some(secret) = secrets.iter().find(|secret| super::name(secret) == name) else {
+        return;
+    };
+    let word_for = |reference: &Value| {
+        let variable = reference.as_str()?.strip_prefix("$(")?.strip_suffix(')')?;
+        let encoded = secret.field(["data", variable]).as_str()?;
+        String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()
+    };
+    for (pointer, syntax) in COMMANDS {
+        let words = container.pointer_mut(pointer).and_then(Value::as_array_mut);
+        for written in words.into_iter().flatten() {
+            if let Some(word) = word_for(written) {
+                *written = syntax.quote(&word).into();
+            }
+        }
+    }
+}

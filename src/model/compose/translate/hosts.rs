@@ -1,0 +1,98 @@
+//! A group's host name and domain name, and the entries of `/etc/hosts`.
+
+use super::add_all;
+use super::groups::Group;
+use super::setting::Setting;
+use crate::names::object_name;
+use coracle_object::json_fields::FieldsMut;
+use coracle_object::names::{check_label, check_subdomain};
+use coracle_records::compose::{HOSTNAME_BYTES_MAX, PodOptions};
+use serde_json::{Value, json};
+use std::net::IpAddr;
+
+pub fn set(group: &Group, spec: &mut Value, options: &mut PodOptions) {
+    set_hostname(group, spec, options);
+    options.domain_name = own_name(group, "domainname").map(str::to_owned);
+
+    // Server-side apply allows each address only once.
+    let mut names_by_address = json!({});
+    for entry in group
+        .services
+        .iter()
+        .flat_map(|service| service.get("extra_hosts").children())
+    {
+        let (name, address) = entry.text().split_once('=').unwrap_or_default();
+        let name = name.to_lowercase();
+        match address.parse::<IpAddr>() {
+            _ if check_subdomain(&name).is_err() => {
+                entry.refuse("the name may have only letters, digits, `-` and `.`");
+            }
+            Ok(address) => match names_by_address.field_mut(&address.to_string()) {
+                Value::Array(names) => names.push(name.into()),
+                names => *names = json!([name]),
+            },
+            Err(_) if address == "host-gateway" => options.node_aliases.push(name),
+            Err(_) => entry.refuse("needs an IP address or host-gateway"),
+        }
+    }
+
+    let aliases = names_by_address
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(address, names)| {
+            let mut alias = json!({"ip": address});
+            add_all(
+                &mut alias,
+                ["hostnames"],
+                names.as_array().into_iter().flatten().cloned(),
+            );
+            alias
+        });
+    add_all(spec, ["hostAliases"], aliases);
+}
+
+fn set_hostname(group: &Group, spec: &mut Value, options: &mut PodOptions) {
+    let hostname = own_name(group, "hostname");
+    if group.uses_host_network() {
+        spec.set("hostNetwork", true);
+        options.hostname = hostname.map(str::to_owned);
+        return;
+    }
+
+    match hostname.unwrap_or_default().to_lowercase().as_str() {
+        "" if group.replicas > 1 => {}
+        // Programs such as RabbitMQ name their data after the host, so it must outlast the pod.
+        "" => spec.set("hostname", group.name.as_str()),
+        name if check_label(name).is_ok() => spec.set("hostname", name),
+        name if check_subdomain(name).is_ok() => spec.set("hostnameOverride", name),
+        name => {
+            spec.set("hostname", object_name(name));
+            options.hostname = hostname.map(str::to_owned);
+        }
+    }
+}
+
+/// The value of `key` that all services of the group get.
+fn own_name<'a>(group: &Group<'a>, key: &str) -> Option<&'a str> {
+    let name = group.owner.get(key);
+    for other in group.services.iter().map(|service| service.get(key)) {
+        if other.is_set() && other.text() != name.text() {
+            other.refuse(format!(
+                "the service has the names of {}, whose network it uses; set this key there",
+                group.owner.key()
+            ));
+        }
+    }
+
+    let text = name.text();
+    let has_names_of_host = |service: &Setting| service.get("uts").text() == "host";
+    if text.len() > HOSTNAME_BYTES_MAX || !text.chars().all(|letter| letter.is_ascii_graphic()) {
+        name.refuse(format!(
+            "may have at most {HOSTNAME_BYTES_MAX} ASCII characters, and no spaces"
+        ));
+    } else if name.is_set() && group.services.iter().any(has_names_of_host) {
+        name.refuse("cannot be combined with `uts: host`; remove one");
+    }
+    name.is_set().then_some(text)
+}
