@@ -106,7 +106,7 @@ impl ObjectError {
 #[derive(Debug)]
 pub struct Objects<'a> {
     pub(crate) client: &'a Client,
-    entry: &'a str,
+    pub(crate) entry: &'a str,
     sets_origin: bool,
     /// The lists of `/api/v1` and its like.
     served: BTreeMap<String, Value>,

@@ -1,6 +1,7 @@
 //! Surveys a project for its [plan](coracle_compose::plan), and carries out the steps.
 
-use crate::manifest::ObjectId;
+use super::node_check;
+use crate::manifest::{ObjectId, RELEASE};
 use crate::objects::{JSON, ObjectError, Objects};
 use crate::redact::redact;
 use coracle_client::batch::{Failure, Write};
@@ -32,6 +33,7 @@ pub struct DryRun {
     pub refused_objects: Vec<ObjectError>,
     /// A Deployment is accepted even if its pods are not.
     pub refused_pods: Vec<ObjectError>,
+    pub warnings: Vec<String>,
 }
 
 impl Objects<'_> {
@@ -66,10 +68,23 @@ impl Objects<'_> {
                 predicted: predicted.ok(),
             });
         }
-        if is_new {
-            return Ok(found);
+        // Only the folder translates again without being asked.
+        if !matches!(self.entry, "" | RELEASE) {
+            found.survey.keep_pods_from_before_upgrade();
+        }
+        if !is_new {
+            self.survey_pods(namespace, &mut found).await?;
         }
 
+        if found.refused_objects.is_empty() && found.refused_pods.is_empty() {
+            let findings = Box::pin(node_check::check(self.client, &found.survey)).await?;
+            found.refused_pods = findings.refused;
+            found.warnings = findings.warnings;
+        }
+        Ok(found)
+    }
+
+    async fn survey_pods(&self, namespace: &str, found: &mut DryRun) -> Result<(), ClientError> {
         let pods = self
             .client
             .send_value(Method::GET, &pods_path(namespace, None), None)
@@ -86,7 +101,7 @@ impl Objects<'_> {
                     .extend(self.dry_run_pod(deployment).await.err());
             }
         }
-        Ok(found)
+        Ok(())
     }
 
     async fn dry_run_pod(&self, deployment: &Value) -> Result<(), ObjectError> {

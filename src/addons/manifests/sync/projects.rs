@@ -64,6 +64,7 @@ impl Sync {
             };
             let is_new = objects.iter().any(is_listed) && api.get(&id).await?.is_none();
             let mut found = api.survey(namespace, is_new, parts).await?;
+            planned.warnings.append(&mut found.warnings);
             planned
                 .errors
                 .extend(found.refused_objects.into_iter().chain(found.refused_pods));

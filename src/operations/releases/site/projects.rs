@@ -51,6 +51,9 @@ pub async fn plan(
                 is_final: error.is_final,
             });
         }
+        for warning in found.warnings {
+            tracing::warn!("release: {warning}");
+        }
         surveys.push(found.survey);
     }
 

@@ -170,6 +170,7 @@ impl Plan {
         let mut found = api
             .survey(&self.translation.namespace, is_new, sent)
             .await?;
+        warn(&found.warnings);
         let refused = found.refused_objects.into_iter().chain(found.refused_pods);
         let errors: Vec<String> = refused.map(|error| error.message).collect();
         ensure!(

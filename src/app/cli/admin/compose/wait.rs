@@ -229,6 +229,7 @@ fn unfinished_one_shots<'a>(workloads: &[&'a Workload]) -> Vec<&'a Container> {
             .flat_map(|dependant| &dependant.options.depends_on)
             .any(|dependency| {
                 dependency.condition == Condition::Completed
+                    && !dependency.is_optional
                     && dependency.deployment == workload.name()
                     && dependency.container == container.name
             })

@@ -268,9 +268,11 @@ impl Up<'_> {
         let model = &self.plan.project.model;
         match &self.args.create.pull {
             Some(policy) => policy == "always",
-            None => workload
-                .services()
-                .any(|service| model.field(["services", service, "pull_policy"]) == "always"),
+            // The time of the last pull is not known, so an interval has always passed.
+            None => workload.services().any(|service| {
+                let policy = model.field(["services", service, "pull_policy"]).as_str();
+                !matches!(policy, None | Some("missing" | "never" | "build"))
+            }),
         }
     }
 
