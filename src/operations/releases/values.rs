@@ -53,10 +53,8 @@ pub enum ValueError {
         "the secret {0} can only be used in `stringData` or `data` of a Secret; refer to it with `secretKeyRef`"
     )]
     SecretExposed(String),
-    #[error(
-        "the secret {0} can only be used in a service's environment; put it there, and write $${0} in a command that a shell runs"
-    )]
-    SecretInCommand(String),
+    #[error("the secret {0} can only be used in a service's environment and commands")]
+    SecretInProject(String),
     #[error("the values add more than 16 MiB to the objects")]
     TooLarge,
 }
@@ -245,7 +243,7 @@ impl Substitution<'_> {
                     self.insert(value.replace('$', "$$").as_bytes(), &mut out)?;
                 }
                 (Replacement::Secret(bytes), true) => self.insert(bytes, &mut out)?,
-                (Replacement::Secret(_), false) => return Err(ValueError::SecretInCommand(name)),
+                (Replacement::Secret(_), false) => return Err(ValueError::SecretInProject(name)),
             }
             rest = after;
         }

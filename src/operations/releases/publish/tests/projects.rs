@@ -29,7 +29,7 @@ pub(super) fn build(fixture: &Fixture, lines: &str) -> Result<Built, PublishErro
 async fn values_stay_text_and_literal_placeholders_stay_literal() {
     let fixture = project();
     fs::write(fixture.contents.manifests.join("run.sh"), "echo ${TOWN}").unwrap();
-    let lines = "    command: greet $TOWN $${TOWN}
+    let lines = "    command: [greet, $TOWN, $$HOME, -p$TOKEN]
     environment: {A: '$$${TOWN}', B: '$TOKEN'}
     volumes: ['./run.sh:/run.sh:ro']";
     let built = build(&fixture, lines).unwrap();
@@ -66,10 +66,13 @@ async fn values_stay_text_and_literal_placeholders_stay_literal() {
         .iter()
         .find_map(|object| object.pointer("/spec/template/spec/containers/0"))
         .unwrap();
-    assert_eq!(container["args"], json!(["greet", "a' $$(B)", "$${TOWN}"]));
+    assert_eq!(
+        container["args"],
+        json!(["greet", "$(CORACLE_WORD_0)", "$$HOME", "$(CORACLE_WORD_1)"])
+    );
     assert!(container["image"].as_str().unwrap().contains("@sha256:"));
     let all = json!(objects).to_string();
-    for content in ["$a' $(B)", "s$$", "echo ${TOWN}"] {
+    for content in ["$a' $(B)", "s$$", "a' $(B)", "-ps$$", "echo ${TOWN}"] {
         assert!(
             all.contains(&format!("\"{}\"", BASE64.encode(content.as_bytes()))),
             "{content}"
@@ -80,10 +83,6 @@ async fn values_stay_text_and_literal_placeholders_stay_literal() {
         (
             "    hostname: $TOWN",
             "compose.yaml:4: services.web.hostname",
-        ),
-        (
-            "    command: greet $TOKEN",
-            "only be used in a service's environment",
         ),
         ("    command: greet ${SIZE:-2}", "add --value SIZE"),
     ] {
