@@ -23,6 +23,7 @@ mod compose_data;
 mod compose_options;
 mod compose_rights;
 mod compose_selection;
+mod compose_settings;
 mod compose_verbs;
 mod crashes;
 mod cron_jobs;
@@ -193,6 +194,7 @@ fn main() -> ExitCode {
         compose_options,
         compose_rights,
         compose_selection,
+        compose_settings,
         compose_verbs,
         sign_in,
         expectations,
