@@ -108,6 +108,7 @@ fn what_the_node_rejects_stops_no_container() {
     let project = Project::start("compose-rejected", json!({"app": {}}));
     let pod = project.run(&["ps", "-q"]).must().stdout;
 
+    let must_exist = json!({"type": "bind", "source": "/srv/missing", "target": "/data", "bind": {"create_host_path": false}});
     for (service, cause) in [
         (json!({"sysctls": ["net.ipv4.ip_froward=1"]}), "ip_froward"),
         (
@@ -117,6 +118,7 @@ fn what_the_node_rejects_stops_no_container() {
         (json!({"cap_add": ["NET_ADMINS"]}), "unknown capability"),
         (json!({"security_opt": ["apparmor:missing"]}), "AppArmor"),
         (json!({"devices": ["/dev/net/missing"]}), "plugged in"),
+        (json!({"volumes": [must_exist]}), "/srv/missing"),
         (json!({"platform": "linux/s390x"}), "platform"),
     ] {
         project.write(json!({"app": service}));

@@ -28,8 +28,10 @@ pub fn depends_on_node(deployment: &Value) -> bool {
     };
     let options = options(deployment);
     let mut of_containers = options.containers.values();
+    let mut volumes = list(template, "/spec/volumes").iter();
 
     needs_feature(deployment)
+        || volumes.any(|volume| !text(volume, "/hostPath/type").is_empty())
         || present(deployment, SYSCTLS)
         || template
             .field(["spec", "nodeSelector", ARCHITECTURE])

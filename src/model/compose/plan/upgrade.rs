@@ -73,16 +73,14 @@ impl Wanted {
 /// The part of a template that is the same in the translation of 0.4.0.
 fn basic(template: &Value, secrets: &[&Value]) -> Value {
     let mut basic = template.clone();
-    let annotation = |key| ["metadata", "annotations", key];
-    basic.set(
-        annotation(POD_OPTIONS),
-        json!(template_options(template).basic()),
-    );
-    let checksum = template.field(annotation(CHECKSUM)).as_str();
-    basic.set(
-        annotation(CHECKSUM),
-        json!(checksum.and_then(|all| all.split('.').next())),
-    );
+    let checksum = template
+        .field(["metadata", "annotations", CHECKSUM])
+        .as_str();
+    let annotations = json!({
+        POD_OPTIONS: template_options(template).basic(),
+        CHECKSUM: checksum.and_then(|all| all.split('.').next()),
+    });
+    basic.set(["metadata", "annotations"], annotations);
 
     basic.set(["spec", "nodeSelector", ARCHITECTURE], Value::Null);
     if template.field(["spec", "hostNetwork"]) != true {
@@ -93,9 +91,29 @@ fn basic(template: &Value, secrets: &[&Value]) -> Value {
         let containers = basic.pointer_mut(pointer).and_then(Value::as_array_mut);
         for container in containers.into_iter().flatten() {
             insert_secret_words(container, secrets);
+            remove_mount_options(container);
         }
     }
+    if let Some(Value::Array(volumes)) = basic.pointer_mut("/spec/volumes") {
+        volumes.retain(|volume| !is_tmpfs(volume));
+    }
     basic
+}
+
+/// For a volume or its mount. The rest of the name is a hash of its options.
+fn is_tmpfs(volume: &Value) -> bool {
+    text(volume, "/name").starts_with("emptydir-")
+}
+
+fn remove_mount_options(container: &mut Value) {
+    let mounts = container.pointer_mut("/volumeMounts");
+    for mount in mounts.and_then(Value::as_array_mut).into_iter().flatten() {
+        if is_tmpfs(mount) {
+            *mount = mount.field("mountPath").clone();
+        } else {
+            mount.set("bindMountOptions", Value::Null);
+        }
+    }
 }
 
 fn insert_secret_words(container: &mut Value, secrets: &[&Value]) {

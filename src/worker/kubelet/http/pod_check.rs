@@ -8,6 +8,7 @@ use crate::pod::state::containers;
 use crate::spec::build::sandbox_spec;
 use crate::spec::resources::container_resources;
 use crate::spec::{ConfigError, compose, security};
+use crate::volumes::host_path;
 use ::http::Response;
 use axum::body::Body;
 use axum::extract::State;
@@ -16,6 +17,7 @@ use coracle_records::compose::NodeCheck;
 use coracle_runtime::{ContainerTrial, apparmor};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde_json::json;
+use std::path::Path;
 
 /// The API's limit for an object.
 const POD_BYTES_MAX: usize = 3 << 20;
@@ -34,6 +36,7 @@ pub async fn check(State(server): State<Server>, body: Body) -> Result<Response<
 
 fn try_pod(ctx: &Context, pod: &Pod) -> Result<(), ConfigError> {
     check_labels(ctx, pod)?;
+    check_host_paths(pod)?;
     admit::security::admit(pod, &ctx.policy).map_err(|failure| ConfigError(failure.message))?;
     compose::check_ipv6(&compose::pod_options(pod)?, &ctx.facts)?;
 
@@ -51,6 +54,21 @@ fn check_labels(ctx: &Context, pod: &Pod) -> Result<(), ConfigError> {
             return Err(ConfigError(format!(
                 "its `platform` needs {key}={wanted}, but the node has {own}; remove that key to run the node's own image"
             )));
+        }
+    }
+    Ok(())
+}
+
+/// Only those that must exist, because the others would be created.
+fn check_host_paths(pod: &Pod) -> Result<(), ConfigError> {
+    let volumes = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.volumes.iter().flatten());
+    for source in volumes.filter_map(|volume| volume.host_path.as_ref()) {
+        if let Some(kind @ ("Directory" | "File")) = source.type_.as_deref() {
+            host_path::prepare(Path::new(&source.path), kind)
+                .map_err(|error| ConfigError(error.to_string()))?;
         }
     }
     Ok(())
