@@ -1,6 +1,6 @@
-//! Keeps the files that a Compose service has written outside its volumes: through restarts, and from a stopped pod to its successor.
+//! Keeps the files that a Compose service has written outside its volumes: through restarts and shutdowns, and from a stopped pod to its successor.
 //!
-//! The files of a container that runs are not kept through a reboot, because a power cut may have torn them.
+//! A container that a power cut has ended loses its files, because they may be torn.
 
 use crate::spec::build::DraftMount;
 use crate::worker::Worker;
@@ -52,8 +52,11 @@ impl Worker {
         }
     }
 
+    /// For a pod that a person or the host's shutdown has stopped.
     pub(super) fn keep_files_of_stopped_pod(&self) {
-        if Stop::of(&self.pod.metadata).is_none() || self.state.termination.is_some() {
+        let runs_again =
+            Stop::of(&self.pod.metadata).is_some() || self.state.shutdown_deadline_ms.is_some();
+        if !runs_again || self.state.termination.is_some() {
             return;
         }
         for (name, record) in &self.state.containers {
