@@ -8,6 +8,7 @@ pub mod compose_control;
 pub mod compose_network;
 pub mod compose_runs;
 pub mod compose_state;
+pub mod compose_volumes;
 pub mod console_device;
 pub mod contention;
 pub mod generation;

@@ -8,13 +8,14 @@ use crate::volumes::{self, VolumePath};
 use crate::worker::Worker;
 use coracle_image::Image;
 use coracle_records::compose::{CLAIM, ContainerOptions, Seed};
+use coracle_records::compose_volumes::{VOLUMES_FROM, VolumesFrom};
 use coracle_runtime::{Propagation, normalize};
 use k8s_openapi::api::core::v1::Volume;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 impl Worker {
-    /// Copies seeds and the image's files, and adds the image's volumes to the draft's mounts.
+    /// Copies seeds and the image's files, and adds the volumes of the image and of `volumes_from` to the draft's mounts.
     pub(super) async fn prepare_claim(
         &mut self,
         container: &str,
@@ -23,11 +24,14 @@ impl Worker {
         scratch: &Path,
         draft: &mut Draft,
     ) -> Result<(), String> {
+        let volumes_from = VolumesFrom::of(&self.pod.metadata, container)
+            .map_err(|error| format!("invalid annotation {VOLUMES_FROM}: {error}"))?;
         // A container that only mounts the claim must not see half of another's interrupted copy either.
         let uses_claim = !image.config.volumes.is_empty()
             || draft.mounts.iter().any(|mount| mount.volume == CLAIM);
         let is_needed = !options.seeds.is_empty()
             || !options.filled_from_image.is_empty()
+            || !volumes_from.is_empty()
             || options.image_volumes.is_some() && uses_claim;
         if !is_needed {
             return Ok(());
@@ -35,7 +39,10 @@ impl Worker {
 
         // A failed start may have left the directory.
         self.remove_dirs(vec![scratch.to_owned()]).await;
-        let request = self.claim_request(container, options, image, scratch, draft)?;
+        let request = Request {
+            volumes_from,
+            ..self.claim_request(container, options, image, scratch, draft)?
+        };
         let _writing = self.ctx.pauses.begin_writing(&self.pod).await;
         let added = volumes::prepare_claim(&request).await;
         let added = added.map_err(|error| error.to_string())?;
@@ -46,7 +53,7 @@ impl Worker {
                 volume: CLAIM.to_owned(),
                 sub_path: mount.sub_path,
                 target: mount.target,
-                read_only: false,
+                read_only: mount.is_read_only,
                 propagation: Propagation::None,
                 recursive_read_only: false,
                 options: Vec::new(),
@@ -149,6 +156,9 @@ fn claim_mount(draft: &Draft, path: &str) -> Result<ClaimMount, String> {
         .ok_or_else(|| {
             format!("{path} is to be filled from the image, but is not a mount of volume {CLAIM:?}")
         })?;
-    let sub_path = mount.sub_path.clone();
-    Ok(ClaimMount { sub_path, target })
+    Ok(ClaimMount {
+        sub_path: mount.sub_path.clone(),
+        target,
+        is_read_only: mount.read_only,
+    })
 }

@@ -35,7 +35,11 @@ pub fn unmounted_volumes(image: &Path, request: &Request) -> Result<Vec<ClaimMou
         let is_file = metadata(&below(image, &resolved))?.is_some_and(|found| !found.is_dir());
         if !is_file && !is_in_kernel_file_system(&resolved) && taken.insert(resolved) {
             let sub_path = anonymous_volume(directory, &target.to_string_lossy());
-            mounts.push(ClaimMount { sub_path, target });
+            mounts.push(ClaimMount {
+                sub_path,
+                target,
+                is_read_only: false,
+            });
         }
     }
     Ok(mounts)

@@ -13,10 +13,12 @@ mod jail;
 mod seeds;
 #[cfg(test)]
 mod tests;
+mod volumes_from;
 
 use super::{VolumeError, disk};
 use claim::Claim;
 use coracle_records::compose::{Owner, Seed};
+use coracle_records::compose_volumes::VolumesFrom;
 use coracle_runtime::{Security, users};
 use jail::Jail;
 use serde::{Deserialize, Serialize};
@@ -41,6 +43,8 @@ pub(crate) struct Request {
     pub declared: Vec<PathBuf>,
     /// Their directory in the claim.
     pub image_volumes: Option<String>,
+    #[serde(default)]
+    pub volumes_from: Vec<VolumesFrom>,
     pub seeds: Vec<SeedSource>,
     /// The container's name.
     pub service: String,
@@ -52,6 +56,8 @@ pub(crate) struct Request {
 pub(crate) struct ClaimMount {
     pub sub_path: String,
     pub target: PathBuf,
+    #[serde(default)]
+    pub is_read_only: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -94,7 +100,7 @@ pub enum Error {
     Incomplete,
 }
 
-/// Returns the mounts for the image's volumes. Changes the root of the process, which must have a single thread.
+/// Returns the mounts for the volumes of the image and of `volumes_from`. Changes the root of the process, which must have a single thread.
 pub(super) fn prepare(request: &Request) -> Result<Vec<ClaimMount>, Error> {
     let jail = Jail::mount(request)?;
     if let Some(files) = &request.compared {
@@ -112,7 +118,7 @@ pub(super) fn prepare(request: &Request) -> Result<Vec<ClaimMount>, Error> {
     let users::User { uid, gid, .. } = user.map_err(Error::Image)?;
     let user = Owner { uid, gid };
 
-    let added = image_files::unmounted_volumes(&image, request)?;
+    let mut added = image_files::unmounted_volumes(&image, request)?;
     let mut filled = [request.filled.as_slice(), &added].concat();
     for mount in &mut filled {
         mount.target = image_files::resolve(&image, &mount.target)?;
@@ -122,6 +128,15 @@ pub(super) fn prepare(request: &Request) -> Result<Vec<ClaimMount>, Error> {
     jail.enter()?;
     let claim = Claim::lock(Path::new(jail::CLAIM))?;
     seeds::copy(&claim, &request.service, &sources, user)?;
+
+    // As under Docker, another service's volume replaces the image's own.
+    let inherited = volumes_from::mounts(&claim, &request.volumes_from, &request.mounted)?;
+    let is_replaced = |own: &ClaimMount| inherited.iter().any(|other| other.target == own.target);
+    for replaced in added.extract_if(.., |own| is_replaced(own)) {
+        filled.retain(|mount| mount.sub_path != replaced.sub_path);
+    }
+    added.extend(inherited);
+
     for mount in &filled {
         let source = image_files::below(Path::new(jail::IMAGE), &mount.target);
         image_files::fill(&claim, Path::new(&mount.sub_path), &source, user)?;
