@@ -289,6 +289,10 @@ impl Worker {
         }
         let loading = Box::pin(load_profile(&ctx.policy, &mut draft.security.apparmor));
         loading.await.map_err(|e| create(e.to_string()))?;
+        // Under Docker, `ro` also covers the file systems that are mounted below a bind.
+        for mount in &mut draft.mounts {
+            mount.recursive_read_only |= is_service && mount.read_only;
+        }
         if is_service && attempt > 0 {
             let emptied = self.empty_tmpfs(&draft.mounts).await;
             emptied.map_err(|e| create(format!("cannot empty a tmpfs: {e}")))?;
