@@ -32,12 +32,13 @@ pub fn place(source: &str, destination: Destination<&Path>) -> PathBuf {
     }
 }
 
-/// Unpacks `source` to `base`.
-pub fn unpack(input: impl Read, source: &str, base: &Path) -> io::Result<()> {
+/// Unpacks `source` to `base`. Returns the number of links and special files that it has skipped.
+pub fn unpack(input: impl Read, source: &str, base: &Path) -> io::Result<usize> {
     let prefix = normalize(source);
     let limit = coracle_host::tar_entries::HeaderLimit::default();
     let mut archive = tar::Archive::new(limit.reader(input));
     let mut found = false;
+    let mut skipped = 0;
     let mut entries = archive.entries()?;
     while let Some(entry) = limit.next(&mut entries) {
         let mut entry = entry?;
@@ -74,6 +75,7 @@ pub fn unpack(input: impl Read, source: &str, base: &Path) -> io::Result<()> {
             io::copy(&mut entry, &mut file)?;
             file.set_permissions(fs::Permissions::from_mode(mode & 0o777))?;
         } else if kind.is_symlink() || kind.is_hard_link() {
+            skipped += 1;
             let target = entry.link_name()?.unwrap_or_default().into_owned();
             eprintln!(
                 "warning: skipping symlink: {:?} -> {:?}",
@@ -81,11 +83,12 @@ pub fn unpack(input: impl Read, source: &str, base: &Path) -> io::Result<()> {
                 target.display()
             );
         } else {
+            skipped += 1;
             eprintln!("warning: skipping special file: {:?}", at.display());
         }
     }
     if found {
-        Ok(())
+        Ok(skipped)
     } else {
         Err(io::Error::new(
             io::ErrorKind::NotFound,

@@ -191,11 +191,12 @@ impl Container {
         packed.map_err(Into::into)
     }
 
+    /// Returns the number of links and special files that were skipped.
     pub async fn download(
         &self,
         source: &str,
         destination: Destination<&Path>,
-    ) -> Result<(), anyhow::Error> {
+    ) -> Result<usize, anyhow::Error> {
         let (reading, writing) = tokio::io::duplex(PIPE_BYTES);
         let (source_path, destination) = (source.to_owned(), archive::place(source, destination));
         let bridge = SyncIoBridge::new(reading);
@@ -210,8 +211,8 @@ impl Container {
             .await;
         let unpacked = unpacking.await?;
         // Report an unpacking error first: it also closes the connection and causes the other error.
-        unpacked?;
-        into_result(finish?)
+        let skipped = unpacked?;
+        into_result(finish?).map(|()| skipped)
     }
 }
 
