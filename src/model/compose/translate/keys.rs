@@ -38,7 +38,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Done, "container_name hostname domainname links", "a host name that is a DNS name is in lower case"),
         (Done, "network_mode", "`host`, `none`, `bridge`, or a service or container of the project"),
         (Done, "devices", "by path; CDI names are refused"),
-        (Done, "volumes_from", "the `volumes` that the other service lists"),
+        (Done, "volumes_from", "with the volumes of the other service's image"),
         (Done, "security_opt",
             "`no-new-privileges`, `seccomp:unconfined`, `apparmor` and `label:disable`; others are refused"),
         (Done, "sysctls", "those of the service's own network and IPC namespaces"),
@@ -117,8 +117,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Harmless, "labels", ""),
     ]),
     ("services.*.volumes.tmpfs", &[
-        (Done, "size", ""),
-        (Warned, "mode", "every user may write there"),
+        (Done, "size mode", "the key `tmpfs` of a service also takes `ro` and `noexec`, but no `uid` or `gid`"),
     ]),
     ("services.*.devices", &[
         (Done, "source target permissions", ""),
@@ -126,7 +125,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
     ("services.*.secrets services.*.configs", &[
         (Done, "source target", ""),
         (Done, "uid gid mode",
-            "not for a `file`, as under Docker; all users of the container get the group's access"),
+            "not for a `file`, as under Docker; access for a group alone is refused"),
     ]),
     ("services.*.deploy", &[
         (Done, "replicas resources restart_policy placement", ""),
@@ -152,9 +151,9 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Refused, "devices", "list the GPU under the service's `devices`, or write a manifest for its device plugin"),
     ]),
     ("volumes.*", &[
-        (Done, "name", "a warning says that the volume is not shared with Docker or other projects"),
+        (Done, "name", "volumes are not shared, so a name that another project has is refused"),
         (Done, "driver", "only `local`"),
-        (Done, "driver_opts", "only `o: bind` and `type: nfs`, which do not get the image's files"),
+        (Done, "driver_opts", "only `o: bind` and `type: nfs`, which do not get the image's files; NFS options such as `soft`, `nolock` and `vers=3` are refused"),
         (Harmless, "labels", ""),
         (Refused, "external",
             "Docker's volume is not here, so remove this key and copy its data with `coracle compose import`"),

@@ -10,6 +10,10 @@ mod file_tree;
 mod groups;
 mod hosts;
 mod keys;
+mod mount_checks;
+mod mount_options;
+#[cfg(test)]
+mod mount_tests;
 mod mounts;
 mod networks;
 mod options;
@@ -22,6 +26,7 @@ mod setting;
 mod tests;
 mod volumes;
 
+pub use mount_checks::has_bind_near;
 pub use mounts::{RelativeBind, Storage, StorageSource, is_portable, relative_to};
 pub use options::{BindMode, TranslateOptions};
 pub(crate) use pod::{ARCHITECTURE, CHECKSUM};
@@ -101,8 +106,7 @@ pub fn translate(
 
     let groups = groups::of(&services);
     let mounts = mounts::of(&services, &options);
-    mounts::warn_of_separated_binds(&mounts);
-    mounts::warn_of_unused_paths(&root.get(options::EXTENSION), &mounts);
+    mount_checks::check(&root.get(options::EXTENSION), &mounts);
     let ports = ports::of(&groups);
 
     let pinned_by = mounts
@@ -128,6 +132,7 @@ pub fn translate(
     };
 
     let mut objects = namespace_and_claim(&root, &options);
+    volumes::annotate_claim(&mounts, &mut objects);
     let mut deployments = BTreeMap::new();
     for (group, ports) in groups.iter().zip(&ports) {
         objects.extend(networks::objects(&context, group, ports));

@@ -2,12 +2,13 @@
 
 use super::groups::referenced;
 use super::keys;
-use super::options::{BindMode, Placement, TranslateOptions};
+use super::mount_options::{Flags, Tmpfs, nfs_flags};
+use super::options::{BindMode, EXTENSION, Placement, TranslateOptions};
 use super::setting::Setting;
 use crate::files::clean;
-use crate::load::parse_bytes;
 use crate::names;
 use coracle_records::compose::anonymous_volume;
+use coracle_records::compose_volumes::VolumesFrom;
 use std::path::{Component, Path, PathBuf};
 
 /// Of a project. Each bind is compared with all others.
@@ -79,10 +80,9 @@ pub enum Source<'a> {
     Nfs {
         server: &'a str,
         path: &'a str,
+        flags: Flags,
     },
-    Memory {
-        bytes: Option<i64>,
-    },
+    Memory(Tmpfs),
     /// The definition of a secret or config.
     Content(Setting<'a>),
 }
@@ -100,7 +100,11 @@ impl<'a> Mount<'a> {
             entry: entry.clone(),
             service: service.key().to_owned(),
             target: target.display().to_string(),
-            read_only: entry.get("read_only").is_set() || matches!(source, Source::Content(_)),
+            read_only: match &source {
+                Source::Content(_) => true,
+                Source::Memory(tmpfs) if tmpfs.is_read_only => true,
+                _ => entry.get("read_only").is_set(),
+            },
             source,
         }
     }
@@ -186,9 +190,13 @@ pub fn of<'a>(services: &[Setting<'a>], options: &TranslateOptions) -> Vec<Mount
             let is_device = matches!(mount.source, Source::Device(_));
             if is_device || !kept.iter().any(|other| other.target == mount.target) {
                 kept.push(mount);
+            } else if mount.entry.key() == "shm_size" {
+                mount
+                    .entry
+                    .warn("has no effect, because /dev/shm is already mounted");
             } else if index < own_count {
-                mount.entry.warn(format!(
-                    "has no effect, because {} is already mounted",
+                mount.entry.refuse(format!(
+                    "{} is already mounted; choose another path",
                     mount.target
                 ));
             }
@@ -231,9 +239,7 @@ fn volumes<'a>(service: &Setting<'a>, options: &TranslateOptions) -> Vec<Mount<'
                 }
             }
             ("volume", key) => named_volume(&entry.definition("volumes", key), options),
-            ("tmpfs", _) => Source::Memory {
-                bytes: entry.get("tmpfs").get("size").integer(),
-            },
+            ("tmpfs", _) => Source::Memory(Tmpfs::of_keys(&entry.get("tmpfs"))),
             (other, _) => {
                 entry.refuse(format!(
                     "the type {other:?} is not supported; use volume, bind or tmpfs"
@@ -274,7 +280,16 @@ fn bind<'a>(
         None if is_relative && options.binds == Some(BindMode::Direct) => {
             Source::Direct { claim_path, path }
         }
-        None if is_relative => Source::Project { claim_path, path },
+        None if is_relative => {
+            let mode = entry.definition(EXTENSION, "binds");
+            if options.binds.is_none() && mode.text() == "direct" {
+                mode.refuse(
+                    "only `coracle compose up` on a board can mount relative paths directly; \
+                     remove this key to copy them, or write absolute paths",
+                );
+            }
+            Source::Project { claim_path, path }
+        }
         placement => {
             let home = project
                 .environment
@@ -282,8 +297,11 @@ fn bind<'a>(
                 .filter(|home| home.len() > 1);
             if is_in_project && options.forbids_host_paths {
                 entry.refuse("the project's directory cannot be mounted from the board; use an absolute path outside it");
-            } else if path.starts_with("/var/lib/docker") {
-                entry.warn("Coracle keeps no containers or logs in Docker's directory");
+            } else if placement.is_none() && path.starts_with("/var/lib/docker") {
+                entry.refuse(
+                    "Coracle keeps no volumes, containers or logs in Docker's directory; \
+                     mount the volumes by their names, or list the path in `x-coracle.host_paths`",
+                );
             } else if placement.is_none()
                 && (is_in_project || home.is_some_and(|home| path.starts_with(home)))
             {
@@ -359,19 +377,10 @@ fn driver_source<'a>(driver: &Setting<'a>, options: &TranslateOptions) -> Option
         ("nfs" | "nfs4", _, Some((host, path)))
             if path.starts_with('/') && !address.unwrap_or(host).is_empty() =>
         {
-            if flags.contains(&"ro") {
-                driver.get("o").refuse("move `ro` to the services' mounts");
-            } else if flags
-                .iter()
-                .any(|flag| !flag.is_empty() && !flag.starts_with("addr="))
-            {
-                driver.get("o").warn(
-                    "only `addr` is used; the node mounts the export with its default options",
-                );
-            }
             Some(Source::Nfs {
                 server: address.unwrap_or(host),
                 path,
+                flags: nfs_flags(&driver.get("o")),
             })
         }
         _ => {
@@ -386,17 +395,9 @@ fn driver_source<'a>(driver: &Setting<'a>, options: &TranslateOptions) -> Option
 fn memory<'a>(service: &Setting<'a>) -> Vec<Mount<'a>> {
     let mut mounts = Vec::new();
     for entry in service.get("tmpfs").children() {
-        let (target, flags) = entry.text().split_once(':').unwrap_or((entry.text(), ""));
-        let mut mount = Mount::new(service, &entry, target, Source::Memory { bytes: None });
-        for flag in flags.split(',') {
-            match (flag, flag.strip_prefix("size=").and_then(parse_bytes)) {
-                (_, bytes @ Some(_)) => mount.source = Source::Memory { bytes },
-                ("ro", _) => mount.read_only = true,
-                ("" | "rw" | "exec" | "mode=1777", _) => {}
-                _ => entry.warn("only `size` in bytes and `ro` are used; every user may write and run files there"),
-            }
-        }
-        mounts.push(mount);
+        let (target, options) = entry.text().split_once(':').unwrap_or((entry.text(), ""));
+        let source = Source::Memory(Tmpfs::of_options(&entry, options));
+        mounts.push(Mount::new(service, &entry, target, source));
     }
 
     let size = service.get("shm_size");
@@ -405,9 +406,10 @@ fn memory<'a>(service: &Setting<'a>) -> Vec<Mount<'a>> {
             service,
             &size,
             "/dev/shm",
-            Source::Memory {
+            Source::Memory(Tmpfs {
                 bytes: size.integer(),
-            },
+                ..Tmpfs::default()
+            }),
         ));
     }
     mounts
@@ -446,80 +448,69 @@ fn devices<'a>(service: &Setting<'a>) -> Vec<Mount<'a>> {
     mounts
 }
 
-/// The mounts of `volumes_from`.
-fn inherited<'a>(
-    service: &Setting<'a>,
-    services: &[Setting<'a>],
-    options: &TranslateOptions,
-) -> Vec<Mount<'a>> {
-    let mut mounts = Vec::new();
-    // The last entry wins.
+/// An entry of `volumes_from`.
+struct SourceService<'a> {
+    service: Setting<'a>,
+    is_read_only: bool,
+}
+
+/// The last entry comes first, because it wins.
+fn source_services<'a>(service: &Setting<'a>, services: &[Setting<'a>]) -> Vec<SourceService<'a>> {
+    let mut sources = Vec::new();
     for entry in service.get("volumes_from").children().iter().rev() {
         let name = entry.text().trim_end_matches(":ro").trim_end_matches(":rw");
         let other = services
             .iter()
             .find(|other| other.key() == name)
             .or(referenced(name, services));
-        let Some(other) = other
-            .filter(|other| other.get("volumes").is_set() && !other.get("volumes_from").is_set())
-        else {
-            entry.refuse("must name a service of the project that lists all its `volumes` itself; use a named volume in both");
+        let Some(other) = other.filter(|other| !other.get("volumes_from").is_set()) else {
+            entry.refuse("must name a service of the project that has no `volumes_from` itself; use a named volume in both");
             continue;
         };
 
-        entry.warn(
-            "shares the volumes that the file lists, but not those that only the image declares",
-        );
-        mounts.extend(volumes(other, options).into_iter().map(|mount| Mount {
+        // The volumes of its image exist only once it has started. A container's name implies no dependency.
+        if !service.get("depends_on").get(other.key()).is_set() {
+            entry.refuse(format!("name the service instead: {}", other.key()));
+        }
+        sources.push(SourceService {
+            service: other.clone(),
+            is_read_only: entry.text().ends_with(":ro"),
+        });
+    }
+    sources
+}
+
+/// The mounts of `volumes_from` that the file lists.
+fn inherited<'a>(
+    service: &Setting<'a>,
+    services: &[Setting<'a>],
+    options: &TranslateOptions,
+) -> Vec<Mount<'a>> {
+    let mut mounts = Vec::new();
+    for source in source_services(service, services) {
+        let listed = volumes(&source.service, options).into_iter();
+        mounts.extend(listed.map(|mount| Mount {
             service: service.key().to_owned(),
-            read_only: mount.read_only || entry.text().ends_with(":ro"),
+            read_only: mount.read_only || source.is_read_only,
             ..mount
         }));
     }
     mounts
 }
 
-/// Under Docker, a bind shows the files of the binds below it.
-pub fn warn_of_separated_binds(mounts: &[Mount]) {
-    let binds = || {
-        mounts
-            .iter()
-            .filter_map(|mount| Some((mount, mount.bind_path()?)))
+/// Where the node finds the other mounts of `volumes_from`, which only an image declares.
+pub fn inherited_directories<'a>(
+    service: &Setting<'a>,
+    services: &[Setting<'a>],
+) -> Vec<VolumesFrom> {
+    let directory = |source: SourceService| VolumesFrom {
+        directory: names::anonymous_directory(source.service.key()),
+        is_read_only: source.is_read_only,
     };
-    for (outer, outer_path) in binds().filter(|(_, path)| path.parent().is_some()) {
-        let separated = binds().find(|(inner, path)| {
-            path.starts_with(outer_path)
-                && match (outer.claim_path(), inner.claim_path()) {
-                    (Some(outer), Some(inner)) => !Path::new(inner).starts_with(outer),
-                    (outer, inner) => outer != inner,
-                }
-        });
-        if let Some((inner, _)) = separated {
-            outer.entry.warn(format!(
-                "does not show what {} has at {}, which is stored elsewhere",
-                inner.service, inner.target
-            ));
-        }
-    }
-}
-
-/// A mistyped path in `x-coracle` would leave the data in the wrong place.
-pub fn warn_of_unused_paths(extension: &Setting, mounts: &[Mount]) {
-    let entries = ["claim_paths", "host_paths"].into_iter().flat_map(|key| {
-        let children = extension.get(key).children();
-        children.into_iter().map(move |entry| (key, entry))
-    });
-    for (key, entry) in entries {
-        let listed = clean(&entry.project().directory.join(entry.text()));
-        // Backups may leave out an export that is listed.
-        let mut binds = mounts.iter().filter_map(|mount| match &mount.source {
-            Source::Nfs { path, .. } if key == "host_paths" => Some(Path::new(*path)),
-            _ => mount.bind_path(),
-        });
-        if !binds.any(|bind| bind.starts_with(&listed) || listed.starts_with(bind)) {
-            entry.warn(format!("no active service mounts {}", entry.text()));
-        }
-    }
+    source_services(service, services)
+        .into_iter()
+        .map(directory)
+        .collect()
 }
 
 /// Whether the path holds no data, and serves the same purpose on every board.

@@ -54,6 +54,15 @@ impl std::str::FromStr for BindMode {
     }
 }
 
+impl std::fmt::Display for BindMode {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self {
+            BindMode::Direct => "direct",
+            BindMode::Copied => "copied",
+        })
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Placement {
     Claim,
@@ -121,12 +130,10 @@ impl TranslateOptions {
         }
 
         let binds = extension.get("binds");
-        match binds.text().parse() {
-            Err(rule) if binds.is_set() => binds.refuse(rule),
-            Ok(BindMode::Direct) if self.binds.is_none() => binds.warn(
-                "binds are copied, because only `coracle compose up` on a board can mount them",
-            ),
-            _ => {}
+        if let Err(rule) = binds.text().parse::<BindMode>()
+            && binds.is_set()
+        {
+            binds.refuse(rule);
         }
 
         let project = extension.project();

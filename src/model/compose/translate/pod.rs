@@ -123,10 +123,11 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
     for label in networks::labels(group) {
         labels.set(&label, "true");
     }
-    let annotations = json!({
+    let mut annotations = json!({
         POD_OPTIONS: json!(options).to_string(),
         CHECKSUM: checksum(&pod.secrets),
     });
+    volumes::annotate_pod(context, group, &mut annotations);
     let spec = json!({
         "replicas": group.replicas,
         "strategy": {"type": "Recreate"},

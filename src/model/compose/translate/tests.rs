@@ -406,7 +406,6 @@ fn differences_are_warned_of() {
         ("labels: [traefik.enable=true]", "protect nothing"),
         ("build: .", "nothing is built"),
         ("\n  b: {build: ., pull_policy: never}", "existing image app-b"),
-        ("\nx-coracle: {host_paths: [./mdia]}", "no active service mounts ./mdia"),
         ("attach: false", "has no effect"),
     ] {
         let warnings = attempt(text).expect(text).warnings;

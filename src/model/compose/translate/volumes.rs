@@ -2,7 +2,9 @@
 
 use super::container::Container;
 use super::file_tree::{Entry, FileTree, charge};
-use super::mounts::{Mount, Source, StorageSource, relative_to};
+use super::groups::Group;
+use super::mount_options::Tmpfs;
+use super::mounts::{Mount, Source, StorageSource, inherited_directories, relative_to};
 use super::pod::Pod;
 use super::setting::Setting;
 use super::{Context, add};
@@ -10,8 +12,9 @@ use crate::files::clean;
 use crate::{FileKind, Metadata, names};
 use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_records::compose::{CLAIM, Device, Owner, Seed};
+use coracle_records::compose_volumes::{VOLUME_NAMES, VOLUMES_FROM};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Mounting this path of a Secret volume hides the kubelet's links, such as `..data`.
@@ -42,6 +45,12 @@ pub fn attach(context: &Context, mount: &Mount, pod: &mut Pod, container: &mut C
         spec.set("readOnly", true);
     }
 
+    if let Source::Memory(Tmpfs { flags, .. }) | Source::Nfs { flags, .. } = &mount.source
+        && !flags.is_empty()
+    {
+        spec.set("bindMountOptions", json!(flags));
+    }
+
     let subpath = mount.entry.get("volume").get("subpath");
     if subpath.text().starts_with('/') || subpath.text().split('/').any(|part| part == "..") {
         subpath.refuse("must be a relative path without `..`");
@@ -63,6 +72,39 @@ pub fn attach(context: &Context, mount: &Mount, pod: &mut Pod, container: &mut C
         _ => propagation.refuse("use rslave, or rshared with `privileged: true`"),
     }
     add(container.spec.field_mut("volumeMounts"), spec);
+}
+
+/// Adds [`VOLUMES_FROM`] to the `annotations` of a pod that needs it.
+pub fn annotate_pod(context: &Context, group: &Group, annotations: &mut Value) {
+    let services = context.groups.iter().flat_map(|other| &other.services);
+    let services: Vec<Setting> = services.cloned().collect();
+
+    let mut by_container = BTreeMap::new();
+    for service in &group.services {
+        let directories = inherited_directories(service, &services);
+        if !directories.is_empty() {
+            by_container.insert(names::object_name(service.key()), directories);
+        }
+    }
+    if !by_container.is_empty() {
+        annotations.set(VOLUMES_FROM, json!(by_container).to_string());
+    }
+}
+
+/// Adds [`VOLUME_NAMES`] to the claim among the `objects`.
+pub fn annotate_claim(mounts: &[Mount], objects: &mut [Value]) {
+    let name = |mount: &Mount| match mount.storage()?.source {
+        StorageSource::Volume { docker_name, .. } => Some(docker_name),
+        _ => None,
+    };
+    let names: BTreeSet<String> = mounts.iter().filter_map(name).collect();
+
+    for object in objects {
+        if object.field("kind") == "PersistentVolumeClaim" && !names.is_empty() {
+            let path = ["metadata", "annotations", VOLUME_NAMES];
+            object.set(path, json!(names).to_string());
+        }
+    }
 }
 
 /// Returns `None` for a device, which is not mounted, and after a refusal.
@@ -111,13 +153,16 @@ fn provide(
             pod.add_volume("hostPath", "", source)
         }
         Source::Host(path) => pod.add_volume("hostPath", "", host_path(mount, path)),
-        Source::Nfs { server, path } => {
+        Source::Nfs { server, path, .. } => {
             pod.add_volume("nfs", "", json!({"server": server, "path": path}))
         }
-        Source::Memory { bytes } => {
+        Source::Memory(tmpfs) => {
             let mut source = json!({"medium": "Memory"});
-            if let Some(bytes @ 1..) = *bytes {
+            if let Some(bytes @ 1..) = tmpfs.bytes {
                 source.set("sizeLimit", bytes.to_string());
+            }
+            if let Some(mode) = tmpfs.mode {
+                source.set("mode", mode);
             }
             pod.add_volume(
                 "emptyDir",
@@ -281,6 +326,10 @@ fn read_content(context: &Context, entry: &Setting, definition: &Setting) -> Opt
         gid: entry.get("gid").integer().unwrap_or(0),
         is_link: false,
     };
+    // Such a file would get the group's access for all users.
+    if metadata.gid != 0 && (metadata.mode >> 3) & !metadata.mode & READ_AND_EXECUTE != 0 {
+        entry.refuse("the file cannot belong to a group; give it to one user with `uid` and the mode 0400, or to all with 0444");
+    }
     let root = Entry {
         metadata,
         content: content.into(),
