@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// Fits namespaces and claims to the existing ones, and returns warnings. Objects of no project cause no request.
 ///
-/// Fails if one of them is foreign, or if nothing says which node has a project's host paths.
+/// Fails if one of them is foreign, if another project has the name of a volume, or if nothing says which node has a project's host paths.
 pub async fn fit_to_cluster(
     client: &Client,
     objects: &mut [Value],
@@ -46,6 +46,7 @@ pub async fn fit_to_cluster(
             break;
         }
     }
+    super::check_volume_names(client, objects).await?;
     Ok(warnings)
 }
 

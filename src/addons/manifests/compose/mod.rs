@@ -10,8 +10,10 @@ pub mod preflight;
 pub mod release;
 #[cfg(test)]
 mod tests;
+mod volume_names;
 
 pub use live::fit_to_cluster;
+pub use volume_names::check_volume_names;
 
 use crate::documents;
 use crate::folder::{Reader, Rendered};
