@@ -132,13 +132,12 @@ services:
     healthcheck: {test: [CMD, /coracle, hello, --say, well]}
 PROJECT
 compose() { coracle compose -f /root/shop/compose.yaml "$@" || failed "compose $1 ended with $?"; }
-# The console is a terminal, so this asks about the binds, and gets no answer.
 compose up --wait --wait-timeout 180
 limit=$(find /sys/fs/cgroup -path '*/pod*/*/memory.max' -exec grep -lx 50331648 {} + | grep '/pod[^/]*-[^/]*/[^/]*/memory.max$') ||
   failed "no container has memory.max 48 Mi"
 service=/proc/$(sort -n "${limit%/*}/cgroup.procs" | head -n 1)
 grep -q 'locked memory  *unlimited' "$service/limits" || failed "the limits are: $(cat "$service/limits")"
-grep -qx kept "$service/root/settings/file" || failed "the bind's file was not copied"
+grep -qx kept "$service/root/settings/file" || failed "the bind's file is missing"
 sh -c "echo \$\$ > ${limit%/*}/cgroup.procs; : < $service/root/dev/log-device" || failed "the service may not open its device"
 compose down --volumes
 passed "a service gets its limits, its files and its device"

@@ -69,7 +69,7 @@ def start_project() -> None:
         coracle image import /tmp/image.tar
         mkdir -p /root/shop/data
         echo {shlex.quote(PROJECT)} > /root/shop/compose.yaml
-        CORACLE_COMPOSE_BINDS=direct {COMPOSE} up --wait"""
+        {COMPOSE} up --wait"""
     )
 
 

@@ -30,7 +30,7 @@ first_start() {
   start_node 1 "${options[@]}"
   import_images 1
 
-  up
+  up --binds copied
   eventually 30 node_red flows
   grep -q 'From the image' "$work/said" || fail "Node-RED's volume lacks the image's files"
   node_red flow --json "@$here/compose/echo_flow.json" > /dev/null
@@ -95,11 +95,11 @@ delete_and_import() {
 
   mv "$files/project/mosquitto/data" "$work/home/mosquitto"
   echo 'x-coracle: {claim_paths: [./mosquitto/data]}' >> "$work/home/compose.yaml"
-  compose up --dry-run
+  compose up --dry-run --binds copied
   for volume in db-data node-red-data; do compose import "$files/volumes/$volume" "$volume"; done
   compose import ./mosquitto/data ./mosquitto/data
   compose import "$files/anonymous/mosquitto/mosquitto-log" mosquitto:/mosquitto/log
-  up
+  up --binds copied
   end_stage import
 }
 

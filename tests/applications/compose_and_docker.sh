@@ -60,13 +60,13 @@ to_coracle() {
   names=$(compose config --images | sed 's/^/names=/' | paste -sd '&')
   use_coracle
   place=(in_node 1)
-  compose up --dry-run --binds direct
+  compose up --dry-run
 
   engine "images/get?$names" --output "$work/images.tar"
   "$coracle" image import "$work/images.tar"
   (use_docker && compose down)
-  compose import --binds direct "$volume" db-data
-  up --binds direct
+  compose import "$volume" db-data
+  up
   end_stage coracle
   grep -qx mark-coracle "$work/home/uploads/mark-coracle" || fail "the directory lacks the service's file"
   stop_engine

@@ -1,9 +1,12 @@
 //! The direct binds of a Compose project: in its backups, and on their way into the claim and out of it.
 
 use crate::backups::RESTIC;
-use crate::common::host::{Need, require, require_programs};
-use crate::common::{eventually, program, run, wait_for_output};
+use crate::common::host::{Need, require};
+use crate::common::power::forget_memory;
+use crate::common::{eventually, wait_for_output};
 use crate::compose_board::Board;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
@@ -11,54 +14,33 @@ use std::os::unix::fs::{MetadataExt, chown};
 tests![
     direct_binds_are_backed_up_and_restored_with_the_volumes,
     binds_move_into_the_claim_and_back,
-    a_terminal_without_an_answer_gets_copied_binds
+    a_new_project_has_direct_binds_and_keeps_its_files_at_a_shutdown
 ];
 
-fn a_terminal_without_an_answer_gets_copied_binds() {
-    require_programs(&["script"]);
-    let board = Board::start("/etc/os-release");
+fn a_new_project_has_direct_binds_and_keeps_its_files_at_a_shutdown() {
+    let mut board = Board::start("/etc/os-release");
     board.compose("down").must();
 
-    // Each case is a project of its own. `keyboard` is a redirection, and `script` runs on the terminal.
-    let up = |name: &str, keyboard: &str, script: &str| {
-        let line = format!(
-            "[ -p ../keyboard ] || mkfifo ../keyboard; timeout 120 script -qefc '{script}' ../{name}.screen {keyboard}"
-        );
-        let up = format!("{} compose -p {name} up -d", program().display());
-        let mut shell = board.command("bash");
-        shell.env("UP", up).env("SHELL", "/bin/bash");
-        let said = run(shell.args(["-c", &line])).must();
+    let file = board.text("home/compose.yaml");
+    for verb in ["up -d", "create", "run --rm app true"] {
+        let line = format!("compose -p new -f {file} --data-dir=/nowhere {verb}");
+        board.lab.nodes[0]
+            .coracle(&line.split(' ').collect::<Vec<_>>())
+            .must_fail_with("--binds copied");
+    }
+    board
+        .compose("-p new up -d")
+        .must_say("binds: (none) -> direct");
+    board.compose("-p new exec app touch /data/new /own").must();
+    assert!(board.path("home/data/new").exists());
 
-        board
-            .compose(&format!("-p {name} exec app touch /data/{name}"))
-            .must();
-        let is_direct = board.path(&format!("home/data/{name}")).exists();
-        board.compose(&format!("-p {name} down")).must();
-        match (said.stdout.contains("[Y/n]"), is_direct) {
-            (true, true) => "asked, direct",
-            (true, false) => "asked, copied",
-            (false, true) => "direct",
-            (false, false) => "copied",
-        }
-    };
-
-    let answer = |name: &str, typed: &str| {
-        let prompt = format!("until grep -qs Y/n ../{name}.screen; do sleep 0.1; done");
-        let keyboard = format!("< <(timeout 120 sh -c '{prompt}' 2>&-; echo {typed})");
-        up(name, &keyboard, "$UP")
-    };
-
-    assert_eq!(answer("yes", "yes"), "asked, direct");
-    assert_eq!(answer("enter", ""), "asked, direct");
-    assert_eq!(answer("no", "n"), "asked, copied");
-    assert_eq!(up("closed", "< /dev/null", "$UP"), "asked, copied");
-    assert_eq!(up("silent", "<> ../keyboard", "$UP"), "asked, copied");
-    assert_eq!(
-        up("job", "<> ../keyboard", "set -m; $UP & wait $!"),
-        "copied"
-    );
-    let reads_on = "read && $UP && read next && [ $next = ls ]";
-    assert_eq!(up("pasted", r"<<< $'first\nls'", reads_on), "copied");
+    let node = &mut board.lab.nodes[0];
+    kill(Pid::from_raw(node.pid().cast_signed()), Signal::SIGPWR).unwrap();
+    node.wait_for_crash();
+    forget_memory(node);
+    node.up();
+    assert!(eventually(|| board.compose("-p new exec app true").ok));
+    board.compose("-p new exec app ls /own").must();
 }
 
 fn direct_binds_are_backed_up_and_restored_with_the_volumes() {
@@ -157,13 +139,13 @@ fn binds_move_into_the_claim_and_back() {
     for file in ["home/app.conf", "home/site/index"] {
         fs::write(board.path(file), "two").unwrap();
     }
-    assert!(
+    for line in ["restart", "-p home restart"] {
         board
-            .compose("restart")
-            .must()
-            .stderr
-            .contains("it keeps its copies")
-    );
+            .compose(line)
+            .must_fail_with("Files of app have changed");
+    }
+    board.compose("stop").must();
+    board.compose("start").must_fail_with("--keep-old-files");
     board.compose("up -d").must();
     assert_eq!(
         board.inside("cat /data/f /app.conf /site/index"),

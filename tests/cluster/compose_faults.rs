@@ -162,6 +162,13 @@ fn a_move_leaves_no_data_behind() {
     };
 
     with_worker("./data/inner", "claim_paths: [./data/inner]");
+    board.compose("up -d").must_fail_with("stored elsewhere");
+    let both = "'./data:/data', './data/inner:/data/inner'";
+    set_file(
+        &board
+            .read("home/compose.yaml")
+            .replace("'./data:/data'", both),
+    );
     board.compose("up -d").must();
     in_worker("printf inner > /work/f");
     board
@@ -170,7 +177,10 @@ fn a_move_leaves_no_data_behind() {
     assert_eq!(in_worker("cat /work/f"), "inner");
 
     with_worker("./work", "");
-    board.compose("up -d --claim-path=").must();
+    board
+        .compose("up -d --claim-path=")
+        .must_fail_with("Confirm with --yes");
+    board.compose("up -d --claim-path= --yes").must();
     in_worker("printf direct > /work/f");
     set_file(&plain);
     board
@@ -184,7 +194,12 @@ fn a_move_leaves_no_data_behind() {
     board
         .compose("up -d --binds direct --without worker --remove-orphans")
         .must();
-    board.compose("up -d").must();
+    board
+        .compose("up -d")
+        .must_say("remembers --without for worker");
+    board
+        .compose("up -d --without=")
+        .must_say("without: worker -> (none)");
     assert_eq!(in_worker("cat /work/f"), "claim");
 }
 

@@ -216,6 +216,7 @@ impl Site {
             file,
             "up",
             "-d",
+            "--binds=copied",
             "--remove-orphans",
             "--wait-timeout",
             "120",

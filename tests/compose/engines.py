@@ -83,7 +83,7 @@ class Coracle(Engine):
         (self.data / "registries.yaml").write_text(json.dumps(json.loads(registry.NODE_CONFIG) | mirrors))
 
     def variables(self) -> dict[str, str]:
-        return {"COMPOSE": f"{self.lab.binary} compose", "CORACLE_COMPOSE_BINDS": "direct"}
+        return {"COMPOSE": f"{self.lab.binary} compose"}
 
     def require_ready(self) -> None:
         api = Api(self, admin_tls(self.data / "pki"), timeout=10)

@@ -13,6 +13,7 @@ tests![
     an_import_keeps_owners_and_overwrites_nothing,
     down_with_volumes_keeps_the_data_of_binds,
     up_stops_if_it_cannot_see_where_the_data_is,
+    mounts_are_those_of_docker_or_refused,
 ];
 
 const SPACE: &str = "compose-data";
@@ -133,7 +134,7 @@ fn down_with_volumes_keeps_the_data_of_binds() {
         node.coracle(&words.collect::<Vec<_>>())
     };
     let up_and_run = |script| {
-        compose(&node, &file, &["up", "-d"]).must();
+        compose(&node, &file, &["up", "-d", "--binds=copied"]).must();
         compose(&node, &file, &["exec", "app", "sh", "-ec", script])
             .must()
             .stdout
@@ -233,4 +234,42 @@ fn up_stops_if_it_cannot_see_where_the_data_is() {
     compose(&node, &file, &["up", "--dry-run", &as_user])
         .must_fail_with("cannot find the node with the project's data");
     compose(&node, &file, &["down", "-v"]).must();
+}
+
+fn mounts_are_those_of_docker_or_refused() {
+    const IMAGE: &str = "test.local/compose-mounts:1";
+    let node = shared();
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let archive = directory.path().join("image.tar");
+    busybox::write_archive_with_volumes(&archive, IMAGE, &["/var/my-db"], &[]);
+    node.coracle(&["image", "import", &archive.to_string_lossy()])
+        .must();
+
+    let file = directory.path().join("compose.yaml");
+    let project = json!({"name": "compose-mounts", "volumes": {"media": {"name": "films"}}, "services": {
+        "db": {"image": IMAGE, "stop_grace_period": "1s", "volumes": ["media:/media"], "tmpfs": "/t:noexec,mode=750"},
+        "backup": {"image": IMAGE, "stop_grace_period": "1s", "volumes_from": ["db:ro"]},
+    }});
+    fs::write(&file, project.to_string()).expect("Compose file");
+    let run = |line: &str| compose(&node, &file, &line.split(' ').collect::<Vec<_>>());
+    run("up -d").must();
+
+    run("exec db touch /var/my-db/rows").must();
+    run("exec backup ls /var/my-db").must_say("rows");
+    run("run --rm backup ls /var/my-db").must_say("rows");
+    run("exec backup rm /var/my-db/rows").must_fail_with("Read-only");
+    run("rm -fsv db").must_fail_with("service backup has the same volumes");
+
+    run("exec db stat -c %a /t").must_say("750");
+    run("exec db grep -w /t /proc/mounts").must_say("noexec");
+
+    run("exec db ln -s rows /var/my-db/link").must();
+    let copy = format!("cp db:/var/my-db {}/copy", directory.path().display());
+    run(&copy).must_fail_with("lacks 1 links");
+
+    // The name stays taken for as long as the data exists.
+    run("down").must();
+    run("-p compose-second create").must_fail_with("compose-mounts has a volume named films");
+    run("down -v").must();
+    run("-p compose-second up --dry-run").must();
 }

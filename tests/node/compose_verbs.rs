@@ -72,6 +72,11 @@ fn only_down_with_volumes_deletes_data() {
         assert_eq!(stderr.contains("no files of"), warns, "{stderr}");
     }
 
+    let to_host = format!("up -d --host-path {}/bind", directory.path().display());
+    by_file(&to_host).must_fail_with("Confirm with --yes");
+    by_file("up -d --host-path /mistyped").must_fail_with("no service mounts");
+    by_name("kill -s HUP setup").must_fail_with("no signal was sent");
+
     by_name("down -v app").must_fail_with("share one claim");
     by_name("down").must_say("The data stays");
     assert_eq!(by_name("ps -a --services").must().stdout, "");

@@ -1,21 +1,20 @@
 //! Plans what becomes of a project's relative binds in one command.
 
 use super::backups::{self, outside_claim};
-use super::bind_mode::{self, Situation};
+use super::bind_mode::{self, Access, Decision, Recorded, Situation};
 use super::bind_moves::{self, is_data, outermost};
 use super::context::{Context, names_in};
 use super::deployed::Deployed;
 use super::lifecycle;
 use super::options::{Remembered, TranslateArgs};
 use super::plan::Purpose;
-use crate::admin::volume::job;
 use anyhow::ensure;
 use coracle_compose::Project;
 use coracle_compose::translate::{
     BindMode, RelativeBind, TranslateOptions, claim_binds, relative_binds, relative_to,
 };
 use coracle_object::json_fields::{present, text};
-use coracle_records::compose::CLAIM;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -24,9 +23,22 @@ pub struct Binds {
     pub flags: Remembered,
     /// Those of the enabled services, after the command.
     pub direct: Vec<RelativeBind>,
-    /// Nobody has chosen, so they are copied.
-    pub is_default: bool,
+    /// The mode before and after the command.
+    pub modes: (Option<BindMode>, Option<BindMode>),
+    pub is_on_board: bool,
     pub pending: Option<Move>,
+}
+
+/// What the cluster has of the project, and where the command runs.
+#[derive(Clone, Copy)]
+pub struct Whereabouts<'a> {
+    pub claim: Option<&'a Value>,
+    /// The node of this board.
+    pub here: Option<&'a str>,
+    /// The node that has the project.
+    pub home: Option<&'a str>,
+    /// The `admin` of a namespace may not.
+    pub may_change_namespace: bool,
 }
 
 /// Data that must change its place before the services start.
@@ -38,52 +50,21 @@ pub struct Move {
 }
 
 impl Binds {
-    /// `here` is the node of this board, and `home` the one that has the project.
     pub async fn plan(
         context: &Context,
         deployed: &Deployed,
         project: &Project,
         args: &TranslateArgs,
         purpose: Purpose,
-        (here, home): (Option<&str>, Option<&str>),
+        whereabouts: Whereabouts<'_>,
     ) -> Result<Binds, anyhow::Error> {
         let recorded = Remembered::read(deployed)?;
         let mut flags = recorded.clone().with(args, project);
-        let options = flags.options(args);
-        let claim = deployed.objects().find(job::CLAIM, CLAIM).await?;
-
-        let is_replicated = claim.as_ref().is_some_and(|claim| {
-            text(claim, "/spec/storageClassName") == coracle_replication::CLASS
-        });
-        let is_open = recorded.may_choose_binds || claim.is_none();
-        let in_file = Some(text(&project.model, "/x-coracle/node")).filter(|node| !node.is_empty());
-        // A replicated claim follows the project to this board, unless its directories are on another one.
-        let home = home.filter(|_| !is_replicated || recorded.binds == Some(BindMode::Direct));
-        let situation = Situation {
-            recorded: recorded.binds.or((!is_open).then_some(BindMode::Copied)),
-            flag: args.binds,
-            answer: match purpose {
-                Purpose::Import { is_bind: true } => Some(BindMode::Copied),
-                _ => bind_mode::answer(project)?,
-            },
-            has_binds: !relative_binds(project, &options).is_empty(),
-            is_on_board: here.is_some()
-                && [options.node.as_deref().or(in_file), home]
-                    .iter()
-                    .flatten()
-                    .all(|node| Some(*node) == here),
-            replicates: purpose == Purpose::Up
-                && (args.replicated.is_some()
-                    || !is_replicated && present(&project.model, "/x-coracle/replicated")),
-        };
-        let decision = bind_mode::decide(situation, bind_mode::ask()).await?;
-
-        // Only a difference is recorded, so that the `admin` of a namespace need not write to it.
-        flags.binds = decision
-            .wanted
-            .filter(|mode| *mode == BindMode::Direct || recorded.binds.is_some());
-        flags.may_choose_binds = decision.wanted.is_none()
-            && (recorded.may_choose_binds || deployed.namespace.is_none());
+        let situation = situation(project, &flags, args, purpose, whereabouts);
+        let decision = situation.decide()?;
+        record(&mut flags, situation, decision, bind_mode::in_file(project));
+        flags.may_choose_binds &= recorded.may_choose_binds || whereabouts.may_change_namespace;
+        flags.sends_files &= flags.may_choose_binds;
 
         let mut pending = None;
         if let Some(to) = decision
@@ -105,9 +86,8 @@ impl Binds {
             flags_before.binds = decision.present;
             flags_before.may_choose_binds = false;
             // So do those of `--without`.
-            let all = TranslateArgs::default();
-            let before = flags_before.options(&all);
-            let binds = plan_move(&whole, &before, &mut flags, &all, to);
+            let before = flags_before.options_for_all();
+            let binds = plan_move(&whole, &before, &mut flags, to);
 
             let staying = match to {
                 BindMode::Copied => claim_binds(&whole, &before),
@@ -115,7 +95,7 @@ impl Binds {
                     let on_host = outside_claim(&deployed.workloads().await?);
                     let on_host = on_host.into_iter().map(PathBuf::from);
                     on_host
-                        .chain(claim_binds(&whole, &flags.options(&all)))
+                        .chain(claim_binds(&whole, &flags.options_for_all()))
                         .collect()
                 }
             };
@@ -135,7 +115,8 @@ impl Binds {
                 Vec::new()
             },
             flags,
-            is_default: decision.is_default,
+            modes: (situation.recorded.mode(), decision.wanted),
+            is_on_board: situation.is_on_board,
             pending,
         })
     }
@@ -191,6 +172,72 @@ impl Binds {
     }
 }
 
+/// `flags` still have the recorded mode.
+fn situation(
+    project: &Project,
+    flags: &Remembered,
+    args: &TranslateArgs,
+    purpose: Purpose,
+    Whereabouts {
+        claim, here, home, ..
+    }: Whereabouts,
+) -> Situation {
+    let options = flags.options(args);
+    let recorded = match flags.binds {
+        Some(mode) => Recorded::Mode(mode),
+        None if claim.is_some() && !flags.may_choose_binds => Recorded::Mode(BindMode::Copied),
+        None if claim.is_some() && flags.sends_files => Recorded::SentFiles,
+        None => Recorded::Nothing,
+    };
+
+    let is_replicated = claim
+        .is_some_and(|claim| text(claim, "/spec/storageClassName") == coracle_replication::CLASS);
+    let asks_for_replication = args.replicated.is_some()
+        || !is_replicated && present(&project.model, "/x-coracle/replicated");
+    let as_direct = TranslateOptions {
+        binds: Some(BindMode::Direct),
+        ..options.clone()
+    };
+    // Without a claim path, only a copied bind can take an import.
+    let imports_copy =
+        purpose == Purpose::Import { is_bind: true } && claim_binds(project, &as_direct).is_empty();
+
+    // A replicated claim follows the project to this board, unless its directories are on another one.
+    let home = home.filter(|_| !is_replicated || flags.binds == Some(BindMode::Direct));
+    let node_in_file =
+        Some(text(&project.model, "/x-coracle/node")).filter(|node| !node.is_empty());
+    let mut nodes = [options.node.as_deref().or(node_in_file), home]
+        .into_iter()
+        .flatten();
+
+    Situation {
+        purpose,
+        recorded,
+        flag: args.binds,
+        in_file: bind_mode::in_file(project).filter(|_| !flags.overrides_file_binds),
+        access: Access::of(&relative_binds(project, &options)),
+        is_on_board: here.is_some() && nodes.all(|node| Some(node) == here),
+        replicates: purpose == Purpose::Up && asks_for_replication,
+        needs_copies: is_replicated || asks_for_replication || imports_copy,
+    }
+}
+
+fn record(
+    flags: &mut Remembered,
+    situation: Situation,
+    decision: Decision,
+    in_file: Option<BindMode>,
+) {
+    let Decision { wanted, .. } = decision;
+    // Only a difference is recorded, so that the `admin` of a namespace need not write to it.
+    flags.binds = wanted.filter(|mode| *mode == BindMode::Direct || flags.binds.is_some());
+    flags.may_choose_binds = wanted.is_none();
+    flags.sends_files |= situation.access == Access::Read;
+
+    let is_ordered = flags.overrides_file_binds || situation.flag.is_some() || situation.replicates;
+    flags.overrides_file_binds = is_ordered && in_file.is_some() && in_file != wanted;
+}
+
 /// A bind replaces everything at its new place, and would take the data of such a mount away.
 fn ensure_nothing_stays_inside(
     moved: &[RelativeBind],
@@ -213,13 +260,12 @@ fn plan_move(
     project: &Project,
     before: &TranslateOptions,
     flags: &mut Remembered,
-    args: &TranslateArgs,
     to: BindMode,
 ) -> Vec<RelativeBind> {
     let old = relative_binds(project, before);
     if to == BindMode::Direct {
         flags.forget_claim_paths_of(&claim_binds(project, before), project);
-        let new = relative_binds(project, &flags.options(args));
+        let new = relative_binds(project, &flags.options_for_all());
         // A copy that no service could change is not newer than its source.
         let has_data = |bind: &RelativeBind| {
             bind.is_writable || old.iter().all(|other| other.source != bind.source)
@@ -232,14 +278,14 @@ fn plan_move(
             .to_string_lossy()
             .into_owned()
     };
-    let unnamed = relative_binds(project, &flags.options(args));
+    let unnamed = relative_binds(project, &flags.options_for_all());
     flags.add_claim_paths(
         outermost(unnamed.into_iter().filter(is_data))
             .into_iter()
             .map(written),
     );
 
-    let in_claim = claim_binds(project, &flags.options(args));
+    let in_claim = claim_binds(project, &flags.options_for_all());
     outermost(
         old.into_iter()
             .filter(|bind| in_claim.contains(&bind.source)),
@@ -276,13 +322,13 @@ mod tests {
         let args = TranslateArgs::default();
         let mut flags = Remembered::default();
         let before = flags.options(&args);
-        let moved = plan_move(&project, &before, &mut flags, &args, BindMode::Copied);
+        let moved = plan_move(&project, &before, &mut flags, BindMode::Copied);
         assert_eq!(paths(&moved), ["project/app.conf", "project/db"]);
         assert_eq!(flags.options(&args).claim_paths, ["./db"]);
 
         flags.add_claim_paths(["./of-another-file".to_owned()]);
         let before = flags.options(&args);
-        let moved = plan_move(&project, &before, &mut flags, &args, BindMode::Direct);
+        let moved = plan_move(&project, &before, &mut flags, BindMode::Direct);
         assert_eq!(paths(&moved), ["project/app.conf", "project/db"]);
         assert_eq!(flags.options(&args).claim_paths, ["./of-another-file"]);
 

@@ -36,7 +36,7 @@ pub struct ConfigArgs {
     /// List the profiles.
     #[arg(long, group = "names")]
     profiles: bool,
-    /// Print the Kubernetes objects, Secrets included. The flags of an earlier `up` do not apply.
+    /// Print the Kubernetes objects, Secrets included. The flags of an earlier `up` do not apply, and binds are copied by default.
     #[arg(long, conflicts_with = "names")]
     objects: bool,
     #[command(flatten)]
@@ -94,8 +94,9 @@ fn names(args: &ConfigArgs, project: &Project) -> Option<Vec<String>> {
 }
 
 fn objects(args: &ConfigArgs, project: &Project) -> Result<String, anyhow::Error> {
+    args.translate.check_paths(project)?;
     let mut flags = Remembered::default().with(&args.translate, project);
-    flags.binds = args.translate.binds.or(super::bind_mode::answer(project)?);
+    flags.binds = args.translate.binds.or(super::bind_mode::in_file(project));
     let translation = translate(project, &flags.options(&args.translate), &Disk)?;
     warn(&translation.warnings);
 

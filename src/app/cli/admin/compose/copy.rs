@@ -3,7 +3,7 @@
 use super::context::Context;
 use super::exec::running_containers;
 use super::restart::control;
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::verbs::cp::{Container, Destination};
 use coracle_records::compose_control::exec::{SIGNAL, USER};
@@ -41,7 +41,15 @@ pub async fn run(args: &CopyArgs, context: &Context) -> Outcome {
         };
     let deployed = context.connect().await?;
 
-    for running in running_containers(&deployed, service, args.index).await? {
+    let containers = running_containers(&deployed, service, args.index).await?;
+    if is_upload && args.index.is_none() {
+        ensure!(
+            deployed.containers(&[service.to_owned()]).await?.len() <= containers.len(),
+            "not all containers of service {service} are running, so nothing was copied: choose one with --index"
+        );
+    }
+
+    for running in containers {
         let mut container = Container::new(
             &deployed.session.client,
             running.pod_path("exec"),
@@ -63,11 +71,15 @@ pub async fn run(args: &CopyArgs, context: &Context) -> Outcome {
             } else {
                 Destination::AtOrIn(destination)
             };
-            container.download(&remote, destination).await?;
+            let skipped = container.download(&remote, destination).await?;
+            ensure!(
+                skipped == 0,
+                "the copy lacks {skipped} links or special files; `coracle compose exec -T {service} tar -cf - PATH` keeps them"
+            );
             break;
         }
         let source = Path::new(&args.source);
-        anyhow::ensure!(
+        ensure!(
             source.symlink_metadata().is_ok(),
             "{} does not exist",
             args.source

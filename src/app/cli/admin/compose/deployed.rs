@@ -76,6 +76,15 @@ impl Deployed {
         Objects(&self.session)
     }
 
+    pub fn ensure_exists(&self) -> Result<(), anyhow::Error> {
+        ensure!(
+            self.namespace.is_some(),
+            "there is no project {}: see `coracle compose ls`",
+            self.name
+        );
+        Ok(())
+    }
+
     pub async fn has_claim(&self) -> Result<bool, ClientError> {
         Ok(self.objects().find(job::CLAIM, CLAIM).await?.is_some())
     }

@@ -26,7 +26,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const DELETION_TIMEOUT: Duration = Duration::from_mins(1);
-const DELETE_ALL: &str = "`down -v --binds` deletes the claim with all its data";
 
 #[derive(Debug, clap::Args)]
 pub struct DownArgs {
@@ -50,7 +49,8 @@ pub struct DownArgs {
 pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
     ensure!(
         !args.volumes || args.services.is_empty(),
-        "--volumes deletes the data of all services, which share one claim: leave out either it or the services' names"
+        "--volumes cannot be limited to services, which share one claim: `coracle compose rm -sv SERVICE` deletes a service's volumes \
+         without a name, and `coracle compose run --rm SERVICE find DIRECTORY -mindepth 1 -delete` empties a named one"
     );
     let deployed = context.connect().await?;
     if deployed.namespace.is_none() {
@@ -90,7 +90,7 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
             !ReadyNodes::of(deployed.objects(), claim)
                 .await?
                 .is_data_away,
-            "no node with the project's data is ready, so nothing was deleted: see `coracle status`; {DELETE_ALL}"
+            "no node with the project's data is ready, so nothing was deleted: see `coracle status`"
         );
     }
 
@@ -106,20 +106,20 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
         && let Some(file) = delete_volumes(&deployed, &removed).await?
     {
         println!(
-            "Deleted the volumes. Other data, such as {file:?}, stays in claim {}/{} for the next `up`; {DELETE_ALL}.",
+            "Deleted the volumes. Other data, such as {file:?}, stays in claim {}/{} for the next `up`.",
             deployed.session.namespace,
             compose::CLAIM
         );
-        print_kept_volumes(&deployed).await?;
+        print_kept_volumes(&deployed, args.binds).await?;
     } else if args.volumes {
         if has_claim {
             delete_claim(&deployed).await?;
-            print_kept_volumes(&deployed).await?;
+            print_kept_volumes(&deployed, args.binds).await?;
         }
         delete_namespace(&deployed).await?;
     } else if has_claim && args.services.is_empty() {
         println!(
-            "The data stays in claim {}/{}; `down -v` deletes the volumes, and {DELETE_ALL}.",
+            "The data stays in claim {}/{} for the next `up`.",
             deployed.session.namespace,
             compose::CLAIM
         );
@@ -171,7 +171,7 @@ async fn delete_volumes(
     let answer = claim_job::run_step(deployed, None, &step, Transfer::None).await;
     let remainder = answer
         .and_then(|answer| Ok(serde_json::from_str::<Remainder>(&answer)?))
-        .with_context(|| format!("cannot delete only the volumes ({DELETE_ALL})"))?;
+        .context("cannot delete the volumes")?;
 
     let path = match remainder {
         Remainder::Data(path) => Some(path),
@@ -227,8 +227,8 @@ async fn delete_claim(deployed: &Deployed) -> Result<(), anyhow::Error> {
     Ok(())
 }
 
-/// `up --replicated` and `volume restore --replace` keep the claim's earlier volumes.
-async fn print_kept_volumes(deployed: &Deployed) -> Result<(), anyhow::Error> {
+/// `up --replicated` and `volume restore --replace` keep the claim's earlier volumes. They also have the data of binds.
+async fn print_kept_volumes(deployed: &Deployed, deletes_all: bool) -> Result<(), anyhow::Error> {
     for volume in if_allowed(deployed.objects().list(VOLUME, "").await)?
         .into_iter()
         .flatten()
@@ -237,11 +237,12 @@ async fn print_kept_volumes(deployed: &Deployed) -> Result<(), anyhow::Error> {
             && text(&volume, "/spec/claimRef/name") == compose::CLAIM
             && text(&volume, "/spec/persistentVolumeReclaimPolicy") == "Retain"
         {
-            let removal = json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}});
-            println!(
-                "A retained volume still has data of the project. To delete it: coracle patch pv {} -p '{removal}'",
-                name_of(&volume)
-            );
+            let name = name_of(&volume);
+            println!("The retained volume {name} still has earlier data of the project.");
+            if deletes_all {
+                let removal = json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}});
+                println!("To delete it: coracle patch pv {name} -p '{removal}'");
+            }
         }
     }
     Ok(())
@@ -262,10 +263,7 @@ async fn delete_namespace(deployed: &Deployed) -> Result<(), anyhow::Error> {
         return Ok(());
     }
     if let Some(object) = foreign_object(deployed).await? {
-        println!(
-            "Namespace {name} stays, because {object} is not part of the project. \
-             `coracle delete namespace {name}` deletes all that is left."
-        );
+        println!("Namespace {name} stays, because {object} is not part of the project.");
         return Ok(());
     }
 

@@ -3,6 +3,7 @@
 use super::containers::{CREATED, State, Workload, dependants_first, stop_of};
 use super::context::{Context, is_enabled};
 use super::deployed::{Deployed, annotation, is_selected, label, name_of};
+use super::edited_files::EditedFilesArgs;
 use super::restart::control;
 use super::restore;
 use super::wait::{self, Goal};
@@ -47,7 +48,13 @@ impl ServiceArgs {
         deployed: &Deployed,
     ) -> Result<Vec<Workload>, anyhow::Error> {
         let mut workloads = select_to_stop(deployed, &self.services).await?;
-        workloads.retain(|workload| self.covers(deployed, workload));
+        let others = workloads.extract_if(.., |workload| !self.covers(deployed, workload));
+        for workload in others.filter(|workload| workload.replicas() > 0) {
+            eprintln!(
+                "Service {} is left as it is, because the file does not enable it. Name it to include it.",
+                workload.title()
+            );
+        }
         Ok(workloads)
     }
 
@@ -80,18 +87,22 @@ pub struct StopArgs {
 pub async fn stop(args: &StopArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
     let workloads = args.selection.select_to_stop(&deployed).await?;
-    ensure!(
-        deployed.namespace.is_some(),
-        "there is no project {}: see `coracle compose ls`",
-        deployed.name
-    );
+    deployed.ensure_exists()?;
     scale_down(&deployed, &workloads, args.timeout).await?;
     Ok(ExitCode::SUCCESS)
 }
 
-pub async fn start(args: &ServiceArgs, context: &Context) -> Outcome {
+#[derive(Debug, clap::Args)]
+pub struct StartArgs {
+    #[command(flatten)]
+    selection: ServiceArgs,
+    #[command(flatten)]
+    edited_files: EditedFilesArgs,
+}
+
+pub async fn start(args: &StartArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
-    let workloads = args.select_to_start(&deployed, context).await?;
+    let workloads = args.selection.select_to_start(&deployed, context).await?;
 
     let all = deployed.workloads().await?;
     let mut names: Vec<&str> = workloads.iter().map(Workload::name).collect();
@@ -103,13 +114,19 @@ pub async fn start(args: &ServiceArgs, context: &Context) -> Outcome {
         }
     }
 
+    let mut starting = needed.clone();
+    starting.retain(|workload| workload.replicas() == 0 || !stuck_pods(workload).is_empty());
+    args.edited_files
+        .confirm(context, &deployed, &starting)
+        .await?;
+
     for workload in needed.into_iter().rev() {
         if workload.replicas() == 0 {
             ask_for_run(&deployed, workload).await?;
             scale_up(&deployed, workload).await?;
         } else if workload
             .services()
-            .any(|service| is_selected(&args.services, service))
+            .any(|service| is_selected(&args.selection.services, service))
         {
             for (pod, stop) in stuck_pods(workload) {
                 ask_for_run(&deployed, workload).await?;

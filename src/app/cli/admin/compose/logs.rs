@@ -92,13 +92,12 @@ pub async fn run(args: &LogsArgs, context: &Context) -> Outcome {
     if args.containers(&workloads).next().is_none() {
         eprintln!("No containers found in project {}.", deployed.name);
     }
-    args.print_earlier(&deployed, &workloads, after).await;
+    let mut has_failed = !args.print_earlier(&deployed, &workloads, after).await;
     if args.follow {
         args.follow(&deployed, |_| after).await?;
-        return Ok(exit_code(false));
+        return Ok(exit_code(has_failed));
     }
 
-    let mut has_failed = false;
     for container in args
         .containers(&workloads)
         .filter(|container| has_log(container))
@@ -149,12 +148,14 @@ impl LogsArgs {
     }
 
     /// Prints the logs from before the last `stop` and `start`. A node that is gone must not hide the present ones.
+    /// Returns whether all could be read.
     async fn print_earlier(
         &self,
         deployed: &Deployed,
         workloads: &[Workload],
         after: Option<Timestamp>,
-    ) {
+    ) -> bool {
+        let mut is_whole = true;
         let earlier = workloads.iter().flat_map(Workload::earlier_containers);
         for container in earlier
             .filter(|container| self.tail < 0 && self.selects(container) && has_log(container))
@@ -165,11 +166,13 @@ impl LogsArgs {
                 .await
             {
                 eprintln!(
-                    "Warning: cannot read an earlier log of {}: {error}",
+                    "error: cannot read an earlier log of {}: {error}",
                     container.title()
                 );
+                is_whole = false;
             }
         }
+        is_whole
     }
 
     fn selects(&self, container: &Container) -> bool {

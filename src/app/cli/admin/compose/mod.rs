@@ -14,6 +14,7 @@ mod context;
 mod copy;
 mod deployed;
 mod down;
+mod edited_files;
 mod exec;
 mod export;
 mod hidden_programs;
@@ -90,7 +91,7 @@ enum ComposeVerb {
     /// Stop services. They keep their logs and files until they are replaced.
     Stop(lifecycle::StopArgs),
     /// Start stopped services.
-    Start(lifecycle::ServiceArgs),
+    Start(lifecycle::StartArgs),
     /// Stop services and start them again. Only `up` applies changes of the file.
     Restart(restart::RestartArgs),
     #[command(external_subcommand)]

@@ -1,11 +1,13 @@
 //! The flags that change a translation, and those of them that a project remembers.
 
+use super::context::is_declared;
 use super::deployed::{Deployed, annotation};
-use anyhow::Context;
+use crate::admin::setting_changes::SettingChanges;
+use anyhow::{Context, ensure};
 use coracle_compose::Project;
 use coracle_compose::files::clean;
-use coracle_compose::translate::{BindMode, TranslateOptions};
-use coracle_object::json_fields::Fields;
+use coracle_compose::translate::{BindMode, TranslateOptions, claim_binds, has_bind_near};
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_records::compose::UP_OPTIONS;
 use coracle_records::compose_binds::FILE_PATHS;
 use serde::de::DeserializeOwned;
@@ -28,12 +30,32 @@ pub struct TranslateArgs {
     #[arg(long, value_name = "PATH")]
     host_path: Vec<String>,
     /// With `direct`, relative binds are mounted from this board, as under Docker. With `copied`, they live in the claim.
-    /// `up` remembers it, and moves the data of an existing project.
+    /// Default: `direct` for a new project on its board. `up` remembers it, and moves the data of an existing project.
     #[arg(long, value_name = "MODE")]
     pub binds: Option<BindMode>,
-    /// Leave out this service.
+    /// Leave out this service. `up` remembers it until you give an empty name.
     #[arg(long, value_name = "SERVICE")]
     without: Vec<String>,
+}
+
+impl TranslateArgs {
+    pub fn with_binds(binds: Option<BindMode>) -> TranslateArgs {
+        TranslateArgs {
+            binds,
+            ..TranslateArgs::default()
+        }
+    }
+
+    /// A mistyped path would leave the data in the wrong place.
+    pub fn check_paths(&self, project: &Project) -> Result<(), anyhow::Error> {
+        for path in self.claim_path.iter().chain(&self.host_path) {
+            ensure!(
+                path.is_empty() || has_bind_near(project, path),
+                "no service mounts {path}: correct --claim-path or --host-path"
+            );
+        }
+        Ok(())
+    }
 }
 
 /// The value of [`UP_OPTIONS`]. The claim itself remembers its class and size.
@@ -43,9 +65,17 @@ pub struct Remembered {
     /// `None`: copied, as in all projects of 0.3.0, unless the choice is still open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub binds: Option<BindMode>,
-    /// The project has had no relative binds yet.
+    /// The project has no mode for its binds yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_choose_binds: bool,
+    /// It has had read-only binds meanwhile, which stay copies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sends_files: bool,
+    /// A flag has chosen another mode than `x-coracle.binds`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub overrides_file_binds: bool,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    without: BTreeSet<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
     #[serde(flatten)]
@@ -115,6 +145,12 @@ impl Remembered {
             self.node = Some(node.clone()).filter(|node| !node.is_empty());
         }
 
+        let clears = args.without.iter().any(String::is_empty);
+        self.without
+            .retain(|service| !clears && is_declared(project, service));
+        let named = args.without.iter().filter(|service| !service.is_empty());
+        self.without.extend(named.cloned());
+
         let mut flags = Paths {
             claim: args.claim_path.clone(),
             host: args.host_path.clone(),
@@ -168,27 +204,54 @@ impl Remembered {
         });
     }
 
-    /// The paths that `old` did not have in the same list.
-    pub fn added_since(&self, old: &Remembered) -> Vec<String> {
-        let lists = |of: &Remembered| {
-            [
-                [of.paths.claim.as_slice(), &of.in_file.claim].concat(),
-                [of.paths.host.as_slice(), &of.in_file.host].concat(),
-            ]
+    /// The sources of the binds that have changed between the board and the claim since `old`, each with whether it is in the claim now.
+    pub fn moved_since(&self, old: &Remembered, project: &Project) -> Vec<(PathBuf, bool)> {
+        let mut old_project = project.clone();
+        for (key, paths) in [
+            ("claim_paths", &old.in_file.claim),
+            ("host_paths", &old.in_file.host),
+        ] {
+            old_project.model.set(["x-coracle", key], paths.clone());
+        }
+        let old_options = TranslateOptions {
+            binds: self.options_for_all().binds,
+            ..old.options_for_all()
         };
-        std::iter::zip(lists(self), lists(old))
-            .flat_map(|(new, old)| new.into_iter().filter(move |path| !old.contains(path)))
+
+        let before = claim_binds(&old_project, &old_options);
+        let after = claim_binds(project, &self.options_for_all());
+        let moved = before.symmetric_difference(&after);
+        moved
+            .map(|source| (source.clone(), after.contains(source)))
             .collect()
     }
 
+    pub fn compare(&self, old: &Remembered, changes: &mut SettingChanges) {
+        let [old_without, without] = [old, self].map(|flags| Vec::from_iter(&flags.without));
+        changes.value("node", old.node.as_ref(), self.node.as_ref());
+        changes.list("claim-path", &old.paths.claim, &self.paths.claim);
+        changes.list("host-path", &old.paths.host, &self.paths.host);
+        changes.list("without", &old_without, &without);
+    }
+
     pub fn print(&self) {
-        for (flag, paths) in [
+        let without: Vec<String> = self.without.iter().cloned().collect();
+        for (flag, values) in [
             ("--claim-path", &self.paths.claim),
             ("--host-path", &self.paths.host),
+            ("--without", &without),
         ] {
-            if !paths.is_empty() {
-                println!("The project remembers {flag} for {}.", paths.join(", "));
+            if !values.is_empty() {
+                println!("The project remembers {flag} for {}.", values.join(", "));
             }
+        }
+    }
+
+    /// Also for the services of `--without`.
+    pub fn options_for_all(&self) -> TranslateOptions {
+        TranslateOptions {
+            without: Vec::new(),
+            ..self.options(&TranslateArgs::default())
         }
     }
 
@@ -199,7 +262,7 @@ impl Remembered {
             claim_paths: self.paths.claim.clone(),
             host_paths: self.paths.host.clone(),
             binds: Some(self.binds.unwrap_or(BindMode::Copied)),
-            without: args.without.clone(),
+            without: self.without.iter().cloned().collect(),
             ..TranslateOptions::default()
         }
     }
@@ -223,12 +286,54 @@ mod tests {
     use super::*;
     use coracle_compose::{LoadOptions, Memory, load};
 
-    #[test]
-    fn a_path_moves_only_when_it_is_named() {
+    fn project(text: &str) -> Project {
         let options = LoadOptions {
             working_directory: "/shop".into(),
             ..LoadOptions::default()
         };
+        load(
+            &options,
+            &Memory::default().with("/shop/compose.yaml", text),
+        )
+        .unwrap()
+    }
+
+    #[test]
+    fn a_service_stays_left_out_until_the_list_is_cleared() {
+        let project = project("services: {a: {image: a}, b: {image: b}}");
+        let mut remembered = Remembered::default();
+        for (flag, expected) in [
+            (Some("a"), "a"),
+            (None, "a"),
+            (Some("b"), "a b"),
+            (Some(""), ""),
+        ] {
+            let args = TranslateArgs {
+                without: Vec::from_iter(flag.map(str::to_owned)),
+                ..TranslateArgs::default()
+            };
+            remembered = remembered.with(&args, &project);
+            assert_eq!(remembered.options(&args).without.join(" "), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_bind_that_changes_sides_has_moved() {
+        let project = project(
+            "services: {a: {image: a, volumes: ['./db:/a', './media:/b', '/srv:/c']}}\n\
+             x-coracle: {claim_paths: [./db, /srv], host_paths: [./media]}",
+        );
+        let old = Remembered::default();
+        let new = old.clone().with(&TranslateArgs::default(), &project);
+        assert_eq!(
+            new.moved_since(&old, &project),
+            [("/shop/media".into(), false), ("/srv".into(), true)]
+        );
+        assert_eq!(new.moved_since(&new, &project), []);
+    }
+
+    #[test]
+    fn a_path_moves_only_when_it_is_named() {
         let mut remembered = Remembered::default();
 
         for (extension, host_flag, expected) in [
@@ -242,11 +347,7 @@ mod tests {
             ("", Some(""), "{}"),
         ] {
             let file = format!("services: {{a: {{image: a}}}}\nx-coracle: {{{extension}}}");
-            let project = load(
-                &options,
-                &Memory::default().with("/shop/compose.yaml", file),
-            )
-            .unwrap();
+            let project = project(&file);
             let args = TranslateArgs {
                 host_path: Vec::from_iter(host_flag.map(str::to_owned)),
                 ..TranslateArgs::default()

@@ -1,18 +1,21 @@
 //! The objects of a project, fitted to the cluster and checked by it before anything changes.
 
-use super::binds::Binds;
+use super::binds::{Binds, Whereabouts};
+use super::containers::Workload;
 use super::context::{Context, names_in, warn};
 use super::deployed::{Deployed, claim_nodes, label, name_of};
 use super::options::{Remembered, TranslateArgs};
-use super::{backups, nodes};
+use super::{backups, export, nodes};
 use crate::admin::image;
+use crate::admin::setting_changes::SettingChanges;
 use crate::admin::volume::job::CLAIM;
 use crate::admin::volume::replace::{ReplicateArgs, replicate};
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use coracle_compose::existing::{Unchanged, fit, holds_data};
 use coracle_compose::plan::Survey;
 use coracle_compose::translate::{Refusals, TranslateOptions, Translation, translate};
 use coracle_compose::{Disk, Project};
+use coracle_manifests::compose::check_volume_names;
 use coracle_manifests::manifest::ObjectId;
 use coracle_manifests::objects::Objects;
 use coracle_object::json_fields::text;
@@ -25,6 +28,8 @@ pub struct Plan {
     pub deployed: Deployed,
     pub translation: Translation,
     default_node: Option<String>,
+    /// Before the command.
+    claim: Option<Value>,
     /// The size of the replicated volume that the local claim must get first.
     pub conversion: Option<String>,
     /// `None`: this user may not list them.
@@ -53,6 +58,7 @@ impl Plan {
         args: &TranslateArgs,
         purpose: Purpose,
     ) -> Result<Plan, anyhow::Error> {
+        args.check_paths(&project)?;
         let deployed = Deployed::find(&context.client, &project.name).await?;
         deployed.ensure_changeable().await?;
         let nodes = nodes::all(&deployed.session).await?;
@@ -63,15 +69,14 @@ impl Plan {
             nodes.as_deref().unwrap_or_default(),
             &context.client.data_dir,
         );
-        let binds = Binds::plan(
-            context,
-            &deployed,
-            &project,
-            args,
-            purpose,
-            (here.as_deref(), known.as_deref()),
-        )
-        .await?;
+        let claim = deployed.objects().find(CLAIM, compose::CLAIM).await?;
+        let whereabouts = Whereabouts {
+            claim: claim.as_ref(),
+            here: here.as_deref(),
+            home: known.as_deref(),
+            may_change_namespace: deployed.namespace.is_none() || nodes.is_some(),
+        };
+        let binds = Binds::plan(context, &deployed, &project, args, purpose, whereabouts).await?;
         let known = here.clone().filter(|_| !binds.direct.is_empty()).or(known);
         let found = image::node(&deployed.session.client, known, here).await;
         let default_node = found.as_ref().ok().cloned();
@@ -91,6 +96,7 @@ impl Plan {
             deployed,
             translation,
             default_node,
+            claim,
             conversion: None,
             nodes,
             options,
@@ -103,12 +109,38 @@ impl Plan {
             .filter(|object| holds_data(object))
         {
             match fitted(&plan.deployed, object).await?.unchanged {
-                Some(Unchanged::Local { size, .. }) => plan.conversion = Some(size),
+                Some(Unchanged::Local { size, .. })
+                    if purpose == Purpose::Up || args.replicated.is_none() =>
+                {
+                    plan.conversion = Some(size);
+                }
+                Some(unchanged) if args.replicated.is_some() => {
+                    bail!("leave out --replicated: {unchanged}")
+                }
                 other => warn(other.as_slice()),
             }
         }
+        // The data of a second volume with one name must stay within reach.
+        if purpose != Purpose::Export {
+            let names =
+                check_volume_names(&plan.deployed.session.client, &plan.translation.objects);
+            Box::pin(names)
+                .await
+                .map_err(|error| anyhow!(error.message))?;
+        }
         plan.check_node(data_node)?;
         Ok(plan)
+    }
+
+    /// A command must not succeed for a service that it names and leaves out.
+    pub fn ensure_not_left_out(&self, services: &[String]) -> Result<(), anyhow::Error> {
+        for service in services {
+            ensure!(
+                self.translation.deployments.contains_key(service),
+                "service {service} is left out: run `coracle compose up -d --without=`, or remove it from `x-coracle.without`"
+            );
+        }
+        Ok(())
     }
 
     /// The node that the project must run on, or else the default one.
@@ -129,13 +161,6 @@ impl Plan {
                 !nodes.is_empty(),
                 "the cluster has no node {wanted}: choose another with --node"
             );
-            if let Some(path) = &self.translation.pinned_by
-                && let Some(old) = self.deployed.pinned_node()?.filter(|old| old != wanted)
-            {
-                eprintln!(
-                    "Warning: {path} and other host paths are not copied from node {old} to {wanted}."
-                );
-            }
             if let Some(node) = data_node.filter(|_| self.conversion.is_none()) {
                 ensure!(
                     node == *wanted,
@@ -193,35 +218,71 @@ impl Plan {
             && self.nodes.is_none()
     }
 
-    /// Services may start without their data in a new project, and wherever a bind has got another place.
-    pub fn warn_of_uncopied_data(&self) -> Result<(), anyhow::Error> {
-        if self.binds.is_default {
-            eprintln!(
-                "Relative binds are copied into the project's claim, so the directory gets none of the services' data. \
-                 On the board, `--binds direct` mounts them as Docker does."
-            );
+    /// Says for each bind that gets another place that its services would start without its data.
+    pub fn data_left_behind(&self, live: &[Workload]) -> Result<Vec<String>, anyhow::Error> {
+        let mut warnings = Vec::new();
+        // The record of the node outlasts the paths that have pinned the project.
+        let is_unpinned =
+            !live.is_empty() && live.iter().all(|one| one.options.pinned_by.is_none());
+        if let (Some(path), Some(new)) = (&self.translation.pinned_by, &self.translation.node)
+            && let Some(old) = self
+                .deployed
+                .pinned_node()?
+                .filter(|old| old != new && !is_unpinned)
+        {
+            warnings.push(format!(
+                "{path} and other host paths are not copied from node {old} to {new}."
+            ));
         }
-        if self.binds.pending.is_some() {
-            return Ok(());
-        }
-        if self.deployed.namespace.is_none() {
-            eprintln!(
-                "Project {} is new, and its claim is empty. `coracle compose import` copies data from Docker.",
-                self.project.name
-            );
-            return Ok(());
+        if self.claim.is_none() || self.binds.pending.is_some() {
+            return Ok(warnings);
         }
 
-        for path in self
-            .binds
-            .flags
-            .added_since(&Remembered::read(&self.deployed)?)
-        {
-            eprintln!(
-                "Warning: no files of {path} are copied between the board and the claim; see `coracle compose import` and `export`."
-            );
+        let recorded = Remembered::read(&self.deployed)?;
+        for (source, is_in_claim) in self.binds.flags.moved_since(&recorded, &self.project) {
+            if is_in_claim && self.binds.is_on_board && !export::has_data(&source)? {
+                continue;
+            }
+            let (places, verb) = if is_in_claim {
+                ("into the claim", "import")
+            } else {
+                ("out of the claim", "export")
+            };
+            warnings.push(format!(
+                "The services would start without their data, because no files of {} are copied {places}; see `coracle compose {verb}`.",
+                source.display()
+            ));
         }
-        Ok(())
+        Ok(warnings)
+    }
+
+    /// The remembered settings that the command changes. `None`: there are none.
+    pub fn changed_settings(&self) -> Result<Option<String>, anyhow::Error> {
+        let is_replicated =
+            |claim: &&Value| text(claim, "/spec/storageClassName") != LOCAL_PATH_CLASS;
+        let size = |claim| text(claim, "/spec/resources/requests/storage").to_owned();
+        let mut wanted = self
+            .translation
+            .objects
+            .iter()
+            .find(|object| text(object, "/kind") == "PersistentVolumeClaim")
+            .cloned()
+            .unwrap_or_default();
+        if let (Some(live), None) = (&self.claim, &self.conversion) {
+            fit(&mut wanted, live)?;
+        }
+        let [old_size, new_size] =
+            [self.claim.as_ref(), Some(&wanted)].map(|claim| claim.filter(is_replicated).map(size));
+
+        let mut changes = SettingChanges::default();
+        changes.value("replicated", old_size, new_size);
+        changes.value("binds", self.binds.modes.0, self.binds.modes.1);
+        self.binds
+            .flags
+            .compare(&Remembered::read(&self.deployed)?, &mut changes);
+
+        let text = changes.to_string();
+        Ok((text != SettingChanges::default().to_string()).then_some(text))
     }
 
     /// Does the [`Plan::conversion`], with a Job of this image.
@@ -310,7 +371,8 @@ impl Plan {
     }
 }
 
-fn translate_needed(
+/// Services besides the `needed` ones are left out if they are refused.
+pub fn translate_needed(
     project: &Project,
     needed: &[String],
     mut options: TranslateOptions,

@@ -23,10 +23,9 @@ const FLAGS: &[(&str, Option<char>, &str)] = &[
     ("no-recreate", None, "use `coracle compose start`, or name only the new services and add --no-deps"),
     ("quiet-build", None, BUILD),
     ("quiet-pull", None, "leave it out, or redirect the output"),
-    ("renew-anon-volumes", Some('V'), "delete the files with `coracle compose exec`, or use `tmpfs` for files that must not last"),
+    ("renew-anon-volumes", Some('V'), "run `coracle compose rm -sv SERVICE` first, which deletes that service's volumes without a name"),
     ("timeout", Some('t'), "set `stop_grace_period` in the file"),
     ("watch", Some('w'), "run `coracle compose up -d` after each edit"),
-    ("yes", Some('y'), "answer with `--binds direct` or `--binds copied`"),
 ];
 
 /// Parsing fails if one of the flags is given.

@@ -3,18 +3,16 @@
 use super::containers::{Container, State, Workload, dependants_first};
 use super::context::Context;
 use super::deployed::{Deployed, is_selected, name_of};
+use super::edited_files::EditedFilesArgs;
 use super::lifecycle::{self, ServiceArgs, StopArgs};
-use super::options::{Remembered, TranslateArgs};
 use super::wait::{self, Goal};
-use crate::admin::volume::job::{POLL, SECRET};
-use anyhow::{anyhow, ensure};
+use crate::admin::volume::job::POLL;
+use anyhow::ensure;
 use coracle_client::ClientError;
-use coracle_compose::translate::translate;
-use coracle_compose::{Disk, Project};
+use coracle_compose::Project;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::get;
-use coracle_object::json_fields::{Fields, integer, text};
-use coracle_records::compose::SERVICE;
+use coracle_object::json_fields::{Fields, integer};
 use coracle_records::compose_control::exec::{RESTART, SIGNAL};
 use nix::sys::signal::Signal;
 use std::process::ExitCode;
@@ -30,6 +28,8 @@ pub struct RestartArgs {
     /// Do not restart the services that depend on these with `restart: true`.
     #[arg(long)]
     no_deps: bool,
+    #[command(flatten)]
+    edited_files: EditedFilesArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -86,7 +86,6 @@ pub async fn restart(args: &RestartArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
     let selection = &args.stop.selection;
     let named = selection.select_to_start(&deployed, context).await?;
-    warn_of_changed_files(&deployed, &named).await?;
 
     let mut services: Vec<String> = named
         .iter()
@@ -95,7 +94,8 @@ pub async fn restart(args: &RestartArgs, context: &Context) -> Outcome {
         .cloned()
         .collect();
     let all = deployed.workloads().await?;
-    for wave in dependants_first(&all).into_iter().rev() {
+    let mut waves = Vec::new();
+    for mut wave in dependants_first(&all).into_iter().rev() {
         if let Some(file) = deployed.file.as_ref().filter(|_| !args.no_deps) {
             let running = wave
                 .iter()
@@ -112,12 +112,20 @@ pub async fn restart(args: &RestartArgs, context: &Context) -> Outcome {
             services.extend(dependants);
         }
 
-        let selected = wave.iter().filter(|workload| {
+        wave.retain(|workload| {
             workload
                 .services()
                 .any(|service| services.contains(service))
         });
-        let restarts = selected
+        waves.push(wave);
+    }
+
+    args.edited_files
+        .confirm(context, &deployed, &waves.concat())
+        .await?;
+    for wave in waves {
+        let restarts = wave
+            .iter()
             .map(|workload| restart_workload(&deployed, workload, &services, args.stop.timeout));
         futures::future::try_join_all(restarts).await?;
     }
@@ -191,46 +199,12 @@ async fn await_next_run(
     }
 }
 
-/// Copied binds, secrets and configs change only with `up`.
-async fn warn_of_changed_files(
-    deployed: &Deployed,
-    workloads: &[Workload],
-) -> Result<(), anyhow::Error> {
-    let Some(file) = &deployed.file else {
-        return Ok(());
-    };
-    let args = TranslateArgs::default();
-    let options = Remembered::read(deployed)?.with(&args, file).options(&args);
-    let Ok(translation) = translate(file, &options, &Disk) else {
-        return Ok(());
-    };
-
-    let secrets = deployed.list(SECRET).await?;
-    for workload in workloads {
-        let is_changed = |new: &serde_json::Value| {
-            let is_sent = secrets
-                .iter()
-                .any(|old| name_of(old) == name_of(new) && old.field("data") == new.field("data"));
-            text(new, "/kind") == "Secret"
-                && new.field(["metadata", "labels", SERVICE]) == workload.name()
-                && !name_of(new).ends_with("-env")
-                && !is_sent
-        };
-        if translation.objects.iter().any(is_changed) {
-            eprintln!(
-                "Warning: files of service {} have changed, but it keeps its copies; `coracle compose up -d` sends them.",
-                workload.title()
-            );
-        }
-    }
-    Ok(())
-}
-
 pub async fn kill(args: &KillArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
     let is_running =
         |container: &Container| matches!(container.state, State::Running | State::Restarting(_));
     if args.signal == Signal::SIGKILL as i32 {
+        deployed.ensure_exists()?;
         let mut workloads = args.selection.select_to_stop(&deployed).await?;
         workloads.retain(|workload| workload.containers.iter().any(is_running));
         let stops = workloads
@@ -240,17 +214,29 @@ pub async fn kill(args: &KillArgs, context: &Context) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
 
-    for container in deployed.containers(&args.selection.services).await? {
-        if container.state == State::Running {
-            let is_sent = control(&deployed, &container, SIGNAL, args.signal.into()).await?;
-            is_sent.then_some(()).ok_or_else(|| {
-                anyhow!(
-                    "the node of service {} needs Coracle 0.4.0 for other signals than KILL",
-                    container.service
-                )
-            })?;
-            wait::report(&container.title(), "Signalled");
-        }
+    let named = &args.selection.services;
+    let mut running = deployed.containers(named).await?;
+    running.retain(|container| container.state == State::Running);
+    ensure!(
+        !running.is_empty(),
+        "no container is running, so no signal was sent"
+    );
+    for service in named {
+        ensure!(
+            running
+                .iter()
+                .any(|container| container.service == *service),
+            "service {service} is not running, so no signal was sent"
+        );
+    }
+
+    for container in running {
+        ensure!(
+            control(&deployed, &container, SIGNAL, args.signal.into()).await?,
+            "the node of service {} needs Coracle 0.4.0 for other signals than KILL",
+            container.service
+        );
+        wait::report(&container.title(), "Signalled");
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -6,12 +6,14 @@ use super::deployed::{Deployed, SUPPORTING_KINDS, name_of};
 use super::one_off::{OneOff, Settings};
 use super::options::TranslateArgs;
 use super::plan::{Plan, Purpose};
-use super::up::{self, INTERRUPTED};
+use super::up::{self, INTERRUPTED, YES_OF_UP};
 use super::{hidden_programs, restore, wait};
+use crate::admin::confirm;
 use crate::admin::up::stop_signals::StopSignals;
 use crate::admin::volume::job::{POD, POLL, owned_by};
 use anyhow::{Context as _, bail, ensure};
 use clap::ArgAction;
+use coracle_compose::translate::BindMode;
 use coracle_compose::{LoadOptions, Memory, Project, names};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::remote::{SessionResult, attach_stdio, open};
@@ -76,6 +78,9 @@ pub struct RunArgs {
     /// The name of the container's pod.
     #[arg(long)]
     name: Option<String>,
+    /// As for `up`, if the project has no mode for its relative binds yet.
+    #[arg(long, value_name = "MODE")]
+    binds: Option<BindMode>,
     /// The service, and a command with its arguments in place of its own.
     #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
     words: Vec<String>,
@@ -125,7 +130,7 @@ impl RunArgs {
         let service = project.model.field_mut(["services", name]);
         service.set("scale", 1);
         service.set("stdin_open", !self.detach);
-        service.set("tty", self.has_terminal());
+        service.set("tty", self.has_terminal() || self.tty);
         if !self.service_ports {
             service.set("ports", list(&parsed, "/ports"));
         }
@@ -171,7 +176,7 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
     let (mut project, mut dependencies) = up::load_whole(context, std::slice::from_ref(service))?;
     dependencies.retain(|other| other != service);
     if !args.no_deps && !dependencies.is_empty() {
-        Box::pin(up::start_dependencies(context, dependencies)).await?;
+        Box::pin(up::start_dependencies(context, dependencies, args.binds)).await?;
     }
 
     args.override_service(&mut project, service, command)?;
@@ -179,10 +184,17 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
         context,
         project,
         std::slice::from_ref(service),
-        &TranslateArgs::default(),
+        &TranslateArgs::with_binds(args.binds),
         Purpose::Run,
     )
     .await?;
+    plan.ensure_not_left_out(std::slice::from_ref(service))?;
+    let live = plan.deployed.workloads().await?;
+    let left_behind = plan.data_left_behind(&live)?;
+    if !left_behind.is_empty() {
+        confirm::ask(&left_behind.join("\n"), YES_OF_UP)?;
+    }
+
     let deployed = &plan.deployed;
     let deployment = names::object_name(service);
     let name = args.name.as_deref().map_or_else(
@@ -202,7 +214,6 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
         has_aliases: args.use_aliases,
     };
     let one_off = settings.convert(&plan.translation.objects)?;
-    let live = deployed.workloads().await?;
     let planned = plan.translation.deployments.values().map(String::as_str);
     ensure!(
         planned
@@ -217,6 +228,7 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
     hidden_programs::check(&plan, &one_off.others, &[], &[]).await?;
     restore::finish(deployed, &context.client.data_dir).await?;
     plan.create_claim().await?;
+    eprint!("{}", plan.changed_settings()?.unwrap_or_default());
 
     let mut signals = StopSignals::new()?;
     let outcome = tokio::select! {

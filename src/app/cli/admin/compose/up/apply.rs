@@ -3,10 +3,9 @@
 use super::Up;
 use crate::admin::compose::changes::is_deployment;
 use crate::admin::compose::containers::{CREATED, Workload};
-use crate::admin::compose::context::warn;
 use crate::admin::compose::deployed::{label, name_of};
 use crate::admin::compose::{lifecycle, pull, wait};
-use crate::admin::volume::job::POD;
+use crate::admin::volume::job::{IMAGE, POD};
 use coracle_compose::plan::{Request, Step, Survey, Wanted};
 use coracle_manifests::compose::change::new_run;
 use coracle_manifests::compose::preflight::{self, Preflight};
@@ -56,7 +55,9 @@ impl Up<'_> {
         preflight.discard().await?;
         match outcome {
             preflight::Outcome::Failed(why) => anyhow::bail!("nothing was changed, because {why}"),
-            preflight::Outcome::Unchecked(warning) => warn(&[warning]),
+            preflight::Outcome::Unchecked(warning) => {
+                self.confirm(&format!("A service would stop, but {warning}."))?;
+            }
             _ => {}
         }
         Ok(())
@@ -71,7 +72,8 @@ impl Up<'_> {
             Box::pin(self.preflight(&survey)).await?;
         }
 
-        plan.convert_claim(&self.args.copy_image).await?;
+        plan.convert_claim(self.args.copy_image.as_deref().unwrap_or(IMAGE))
+            .await?;
         plan.create_claim().await?;
         let pulled = self.pull().await?;
         plan.binds.move_data(deployed, plan.node()).await?;

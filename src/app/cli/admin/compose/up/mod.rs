@@ -13,12 +13,14 @@ use super::plan::{Plan, Purpose};
 use super::refused_flags::RefusedFlags;
 use super::wait::{self, Goal};
 use super::{backups, hidden_programs, lifecycle, ports, pull, restore};
+use crate::admin::confirm;
 use crate::admin::up::stop_signals::StopSignals;
-use crate::admin::volume::job::IMAGE;
 use anyhow::{Context as _, ensure};
 use coracle_compose::Project;
+use coracle_compose::names::is_bind_path;
 use coracle_compose::plan::Survey;
-use coracle_compose::plan::losses::{self, Loss};
+use coracle_compose::plan::losses::{self, Loss, Place};
+use coracle_compose::translate::BindMode;
 use coracle_kubectl::Outcome;
 use coracle_object::clock;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
@@ -28,13 +30,15 @@ use std::time::Duration;
 
 /// The exit code of a program that SIGINT has ended.
 pub const INTERRUPTED: u8 = 130;
+/// How the person answers a question of `coracle compose run`.
+pub const YES_OF_UP: &str = "`coracle compose up --yes`";
 
 #[derive(Debug, Default, clap::Args)]
 pub struct UpArgs {
     #[command(flatten)]
     create: CreateArgs,
     /// Create the services, but start none.
-    #[arg(long, conflicts_with_all = ["detach", "wait"])]
+    #[arg(long, conflicts_with_all = ["detach", "wait", "wait_timeout"])]
     no_start: bool,
     /// Return when the services have started. Otherwise their logs follow, and Ctrl-C stops them.
     #[arg(short, long)]
@@ -48,11 +52,11 @@ pub struct UpArgs {
     /// Do not start or update the dependencies of the named services.
     #[arg(long)]
     no_deps: bool,
-    /// An image with sh, cp and sync, which copies existing data for --replicated.
-    #[arg(long, value_name = "IMAGE", default_value = IMAGE)]
-    copy_image: String,
+    /// An image with sh, cp and sync, which copies existing data for --replicated. Default: that of the backups.
+    #[arg(long, value_name = "IMAGE")]
+    copy_image: Option<String>,
     /// Print the time of each log line.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["detach", "wait", "no_start"])]
     timestamps: bool,
     #[command(flatten)]
     prefix: PrefixArgs,
@@ -83,6 +87,9 @@ pub struct CreateArgs {
     /// Check everything and list the changes, but make none.
     #[arg(long)]
     dry_run: bool,
+    /// Go on also if a bind would leave its data behind, or if the node cannot check the change beforehand.
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     translate: TranslateArgs,
 }
@@ -97,7 +104,6 @@ pub async fn create(create: CreateArgs, context: &Context) -> Outcome {
     let args = UpArgs {
         create,
         no_start: true,
-        copy_image: IMAGE.to_owned(),
         ..UpArgs::default()
     };
     run(&args, context).await
@@ -107,10 +113,12 @@ pub async fn create(create: CreateArgs, context: &Context) -> Outcome {
 pub async fn start_dependencies(
     context: &Context,
     services: Vec<String>,
+    binds: Option<BindMode>,
 ) -> Result<(), anyhow::Error> {
     let args = UpArgs {
         create: CreateArgs {
             services,
+            translate: TranslateArgs::with_binds(binds),
             ..CreateArgs::default()
         },
         ..UpArgs::default()
@@ -126,6 +134,15 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     let (project, selected) = load(args, context)?;
     let plan =
         Plan::for_project(context, project, &selected, &args.create.translate, purpose).await?;
+    ensure!(
+        args.copy_image.is_none()
+            || args.create.translate.replicated.is_some()
+            || plan.conversion.is_some(),
+        "--copy-image needs --replicated"
+    );
+    if purpose == Purpose::Up {
+        plan.ensure_not_left_out(&args.create.services)?;
+    }
     if !args.create.dry_run {
         restore::finish(&plan.deployed, &context.client.data_dir).await?;
     }
@@ -168,6 +185,7 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     let survey = plan.survey(&changes.objects).await?;
     let up = Up {
         args,
+        purpose,
         plan: &plan,
         changes,
         live: &live,
@@ -176,11 +194,10 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     if args.create.pull.as_deref() == Some("never") {
         up.check_images().await?;
     }
-    plan.warn_of_uncopied_data()?;
-    if plan.binds.pending.is_none() {
-        warn(&up.lost_mounts());
-    }
+    up.guard_data()?;
+    let settings = plan.changed_settings()?.unwrap_or_default();
     if args.create.dry_run {
+        print!("{settings}");
         up.print_changes();
         return Ok(ExitCode::SUCCESS);
     }
@@ -191,9 +208,11 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     let node = plan.node().unwrap_or_default();
     applied.and(backups::record(&plan.deployed, node, plan.binds.direct.clone()).await)?;
     if purpose == Purpose::Run {
+        eprint!("{settings}");
         wait::until(&plan.deployed, &up.changes.names, Goal::Started).await?;
         return Ok(ExitCode::SUCCESS);
     }
+    print!("{settings}");
     if args.no_start {
         return Ok(ExitCode::SUCCESS);
     }
@@ -240,6 +259,7 @@ fn load(args: &UpArgs, context: &Context) -> Result<(Project, Vec<String>), anyh
 
 struct Up<'a> {
     args: &'a UpArgs,
+    purpose: Purpose,
     plan: &'a Plan,
     changes: Changes<'a>,
     live: &'a [Workload],
@@ -315,6 +335,43 @@ impl Up<'_> {
             };
             println!("{} would {change}", wanted.title());
         }
+    }
+
+    fn confirm(&self, warning: &str) -> Result<(), anyhow::Error> {
+        if self.args.create.yes || self.args.create.dry_run {
+            warn(&[warning]);
+            return Ok(());
+        }
+        let option = match self.purpose {
+            Purpose::Run => YES_OF_UP,
+            _ => "--yes",
+        };
+        confirm::ask(warning, option)
+    }
+
+    /// Asks before a service starts without data that Docker would give it.
+    fn guard_data(&self) -> Result<(), anyhow::Error> {
+        let mut warnings = self.plan.data_left_behind(self.live)?;
+        if self.plan.binds.pending.is_none() {
+            // The person cannot move the data of a copied bind along with its directory.
+            let (of_binds, as_under_docker): (Vec<Loss>, Vec<Loss>) =
+                self.lost_mounts().into_iter().partition(
+                    |loss| matches!(loss, Loss::Moved(_, Place::Claim { path, .. }) if is_bind_path(path)),
+                );
+            warn(&as_under_docker);
+            warnings.extend(of_binds.iter().map(Loss::to_string));
+        }
+
+        if self.plan.deployed.namespace.is_none() {
+            eprintln!(
+                "Project {} is new, and its volumes are empty. `coracle compose import` copies data from Docker.",
+                self.plan.project.name
+            );
+        }
+        if warnings.is_empty() {
+            return Ok(());
+        }
+        self.confirm(&warnings.join("\n"))
     }
 
     /// Those of the services that stay. Removing a service and closing a port are what the person has asked for.
