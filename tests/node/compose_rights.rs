@@ -66,7 +66,7 @@ fn a_namespaces_admin_runs_a_project_within_pod_security() {
     kubectl("get service mine -o yaml").must_say("without-loopback");
 
     for line in [
-        "up -d",
+        "up -d --binds copied",
         "up -d --force-recreate",
         "restart",
         "stop",
