@@ -12,13 +12,13 @@ use regex::bytes::{Regex, RegexBuilder};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where k3s mounts the ConfigMap.
-const DIRECTORY: &str = "/etc/coredns/custom/";
+pub const DIRECTORY: &str = "/etc/coredns/custom/";
 /// Of `cache` without a number.
 const DEFAULT_CACHE_SECONDS: u32 = 3600;
 const PATTERN_BYTES_MAX: usize = 512;
 const COMPILED_PATTERN_BYTES_MAX: usize = 32 << 10;
 /// They change no answer.
-const MONITORING: [&str; 8] = [
+pub const MONITORING: [&str; 8] = [
     "debug",
     "dnstap",
     "health",

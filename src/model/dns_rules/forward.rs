@@ -7,6 +7,7 @@ use crate::syntax::Directive;
 use crate::zones::{CLUSTER, Zones, is_within};
 use std::net::{Ipv4Addr, SocketAddr};
 
+pub const NODE_RESOLVERS: &str = "/etc/resolv.conf";
 const PORT: u16 = 53;
 /// As in CoreDNS.
 const SERVERS_MAX: usize = 15;
@@ -45,7 +46,7 @@ impl Forward {
             return Err(directive.expected("a domain outside cluster.local"));
         }
 
-        let upstream = if targets == ["/etc/resolv.conf"] {
+        let upstream = if targets == [NODE_RESOLVERS] {
             None
         } else {
             context

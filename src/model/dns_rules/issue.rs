@@ -76,9 +76,10 @@ pub struct LineError {
 /// The worst comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// The block asks for a protection, so its names get no answer.
+    /// The text is skipped, and the names that it was meant to answer get no answer.
     NamesFail,
     KeySkipped,
+    /// A server block, or a directive of an `.override` key.
     BlockSkipped,
     /// Everything else in the block is applied.
     SettingIgnored,
@@ -99,9 +100,9 @@ impl fmt::Display for Issue {
         }
 
         let effect = match self.effect {
-            Effect::NamesFail => ". Its names fail, so that they are not resolved unprotected",
+            Effect::NamesFail => ". Its names fail, so that no other resolver gets them",
             Effect::KeySkipped => ". The whole key is skipped",
-            Effect::BlockSkipped => ". The whole block is skipped",
+            Effect::BlockSkipped => ". It is skipped",
             Effect::SettingIgnored => "",
         };
         write!(formatter, ": {}{effect}", self.error.reason)

@@ -4,16 +4,16 @@
 //! Input: the ConfigMap. Output: [`Rules`], which decide who answers a question, and an [`Issue`] for everything that
 //! is not obeyed. Nodes use the rules; the API and `coracle status` show the issues.
 //!
-//! Invariants: a server block or an `.override` key is applied as a whole or skipped, except for settings that change
-//! no answer. If a skipped one asks for encryption or access control, its names fail. Names of the cluster are never
-//! forwarded. All names here are in lower case and end with a dot.
+//! Invariants: a server block, or a directive of an `.override` key, is applied as a whole or skipped, except for settings
+//! that change no answer. The names of a skipped one fail. Names of the cluster are never forwarded. All names here are in
+//! lower case and end with a dot.
 
 mod block;
+mod closed;
 mod forward;
 mod hosts;
 mod issue;
 mod limits;
-mod protection;
 mod read;
 mod rewrite;
 mod rules;

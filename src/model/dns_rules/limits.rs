@@ -6,6 +6,8 @@ use crate::issue::Reason;
 pub const KEY_BYTES_MAX: usize = 64 << 10;
 /// In one list of zones. A network such as 10.0.0.0/9 has 128 reverse zones.
 pub const ZONES_MAX: usize = 128;
+/// With more, all outside names fail. It leaves room for a skipped list of blocked hosts.
+pub const CLOSED_ZONES_MAX: usize = 16_384;
 /// Nobody reads more.
 pub const ISSUES_MAX: usize = 16;
 

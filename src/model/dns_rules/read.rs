@@ -1,13 +1,15 @@
 //! Turns the keys of the ConfigMap into rules and issues.
 
 use crate::block::{Block, Context};
+use crate::closed::Closer;
 use crate::issue::{Effect, Issue, LineError, Reason};
-use crate::limits::{ISSUES_MAX, KEY_BYTES_MAX, ZONES_MAX};
-use crate::protection::protected_zones;
+use crate::limits::{ISSUES_MAX, KEY_BYTES_MAX};
 use crate::rules::Rules;
 use crate::syntax::{Corefile, Directive};
 use crate::zones::{CLUSTER, ROOT, Zones, is_within};
-use coracle_object::json_fields::map;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use coracle_object::json_fields::{map, text};
 use serde_json::Value;
 
 #[derive(Debug, Default)]
@@ -29,15 +31,10 @@ pub fn read(config_map: &Value) -> Reading {
     let mut reading = Reading::default();
     let mut others = Vec::new();
     for (name, text) in context.files.clone() {
-        let is_server = match name.rsplit_once('.') {
-            Some((_, "server")) => true,
-            Some((_, "override")) => false,
-            _ => {
-                others.push(name);
-                continue;
-            }
-        };
-        reading.add_key(Key { name, is_server }, text, &mut context);
+        match Key::named(name) {
+            Some(key) => reading.add_key(key, text, &mut context),
+            None => others.push(name),
+        }
     }
 
     for key in others {
@@ -45,8 +42,17 @@ pub fn read(config_map: &Value) -> Reading {
             reading.report(key, Effect::SettingIgnored, Reason::UnusedKey.at(0));
         }
     }
-    for key in map(config_map, "/binaryData").keys() {
-        reading.report(key, Effect::KeySkipped, Reason::Binary.at(0));
+    for (name, encoded) in map(config_map, "/binaryData") {
+        let error = Reason::Binary.at(0);
+        let Some(key) = Key::named(name) else {
+            reading.report(name, Effect::KeySkipped, error);
+            continue;
+        };
+        // Names are ASCII, also in Latin-1 and UTF-16.
+        let bytes = STANDARD.decode(text(encoded, "")).unwrap_or_default();
+        let ascii = bytes.into_iter().filter(|byte| (1..128).contains(byte));
+        let ascii: String = ascii.map(char::from).collect();
+        reading.skip_key(key, &ascii, error, &context);
     }
     reading
 }
@@ -58,44 +64,48 @@ struct Key<'a> {
     is_server: bool,
 }
 
+impl<'a> Key<'a> {
+    fn named(name: &'a str) -> Option<Key<'a>> {
+        let is_server = match name.rsplit_once('.')? {
+            (_, "server") => true,
+            (_, "override") => false,
+            _ => return None,
+        };
+        Some(Key { name, is_server })
+    }
+}
+
 impl Reading {
     fn add_key(&mut self, key: Key<'_>, text: &str, context: &mut Context<'_>) {
-        let start = (0..=KEY_BYTES_MAX.min(text.len()))
-            .rev()
-            .find_map(|end| text.get(..end));
-        let mut file = Corefile::parse(start.unwrap_or_default());
         if text.len() > KEY_BYTES_MAX {
-            file.error = Some(Reason::TooLarge(key.name.into()).at(0));
+            let error = Reason::TooLarge(key.name.into()).at(0);
+            return self.skip_key(key, text, error, context);
         }
-        if let Some(error) = file.error {
-            return self.skip(key, &file.directives, Effect::KeySkipped, error);
-        }
-
-        if !key.is_server {
-            context.ignored.clear();
-            match Block::parse(Zones::root(), &file.directives, context) {
-                Ok(block) => {
-                    self.rules.default.append(block);
-                    self.report_ignored(key, context);
-                }
-                Err(error) => self.skip(key, &file.directives, Effect::KeySkipped, error),
-            }
-            return;
+        let file = Corefile::parse(text);
+        // An `acl` guards the key's other directives.
+        let acl = file
+            .directives
+            .iter()
+            .find(|directive| directive.name() == "acl");
+        if let Some(error) = file.error.or(acl.map(Directive::unsupported)) {
+            return self.skip_key(key, text, error, context);
         }
 
-        for server in &file.directives {
+        for directive in &file.directives {
             context.ignored.clear();
-            match self.parse_server(server, context) {
-                Ok(block) => {
-                    self.rules.servers.push(block);
-                    self.report_ignored(key, context);
-                }
-                Err(error) => self.skip(
-                    key,
-                    std::slice::from_ref(server),
-                    Effect::BlockSkipped,
-                    error,
-                ),
+            let one = std::slice::from_ref(directive);
+            let added = if key.is_server {
+                let block = self.parse_server(directive, context);
+                block.map(|block| self.rules.servers.push(block))
+            } else {
+                let block = Block::parse(Zones::root(), one, context);
+                block.map(|block| self.rules.default.append(block))
+            };
+            match added {
+                Ok(()) => self.report_ignored(key, context),
+                Err(error) => self.skip(key, Effect::BlockSkipped, error, context, |closer| {
+                    closer.add(one)
+                }),
             }
         }
     }
@@ -130,24 +140,33 @@ impl Reading {
         Block::parse(zones, &server.body, context)
     }
 
+    fn skip_key(&mut self, key: Key<'_>, text: &str, error: LineError, context: &Context<'_>) {
+        self.skip(key, Effect::KeySkipped, error, context, |closer| {
+            if text.len() > KEY_BYTES_MAX {
+                closer.add_lines(text);
+            } else {
+                closer.add(&Corefile::parse(text).directives);
+            }
+        });
+    }
+
+    /// `effect` applies if `close` finds no names.
     fn skip(
         &mut self,
         key: Key<'_>,
-        directives: &[Directive<'_>],
         effect: Effect,
         error: LineError,
+        context: &Context<'_>,
+        close: impl FnOnce(&mut Closer<'_>),
     ) {
-        let protected = protected_zones(directives, key.is_server);
-        if protected.is_empty() {
-            return self.report(key.name, effect, error);
-        }
-
-        let closed = &mut self.rules.closed;
-        closed.0.extend(protected);
-        if closed.0.len() > ZONES_MAX {
-            *closed = Zones::root();
-        }
-        self.report(key.name, Effect::NamesFail, error);
+        let mut closer = Closer::new(&mut self.rules.closed, &context.files, key.is_server);
+        close(&mut closer);
+        let effect = if closer.has_closed {
+            Effect::NamesFail
+        } else {
+            effect
+        };
+        self.report(key.name, effect, error);
     }
 
     fn report_ignored(&mut self, key: Key<'_>, context: &mut Context<'_>) {

@@ -2,9 +2,10 @@
 //! its directives is fixed: `rewrite`, `template`, `hosts`, `forward`.
 
 use crate::block::Block;
+use crate::closed::ClosedZones;
 use crate::forward::Upstream;
 use crate::hosts::HostTable;
-use crate::zones::{CLUSTER, NAME_BYTES_MAX, Zones, is_within};
+use crate::zones::{CLUSTER, NAME_BYTES_MAX, is_within};
 use std::net::IpAddr;
 
 /// The default block of k3s has `cache 30`.
@@ -59,8 +60,8 @@ pub struct Rules {
     pub(crate) servers: Vec<Block>,
     /// The `.override` keys.
     pub(crate) default: Block,
-    /// The zones whose protection we cannot give.
-    pub(crate) closed: Zones,
+    /// The zones whose rules were skipped.
+    pub(crate) closed: ClosedZones,
 }
 
 impl Rules {

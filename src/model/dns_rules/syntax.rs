@@ -10,6 +10,7 @@ const DEPTH_MAX: usize = 3;
 pub struct Directive<'a> {
     pub line: usize,
     pub words: Vec<&'a str>,
+    pub has_brace: bool,
     pub body: Vec<Directive<'a>>,
 }
 
@@ -35,7 +36,7 @@ impl<'a> Directive<'a> {
     }
 }
 
-/// Parsing goes on after an error, so that the caller can still tell which names were meant to be protected.
+/// Parsing goes on after an error, so that the caller can still tell which names were meant.
 #[derive(Default)]
 pub struct Corefile<'a> {
     pub directives: Vec<Directive<'a>>,
@@ -87,7 +88,7 @@ impl<'a> Corefile<'a> {
             _ => siblings.push(Directive {
                 line,
                 words: vec![word],
-                body: Vec::new(),
+                ..Directive::default()
             }),
         }
     }
@@ -97,7 +98,10 @@ impl<'a> Corefile<'a> {
             return self.fail(Reason::TooDeep, line);
         }
         match self.siblings().pop_if(|last| last.body.is_empty()) {
-            Some(directive) => self.open.push(directive),
+            Some(directive) => self.open.push(Directive {
+                has_brace: true,
+                ..directive
+            }),
             None => self.fail(Reason::Unbalanced, line),
         }
     }

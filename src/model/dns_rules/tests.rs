@@ -118,7 +118,7 @@ fn names_follow_their_blocks_however_the_text_was_saved() {
 }
 
 #[test]
-fn a_block_with_a_mistake_is_skipped_as_a_whole() {
+fn a_block_with_a_mistake_fails_its_zone() {
     let many = format!("hosts {{ 192.0.2.1 {} }}", "a.test ".repeat(5000));
     for (line, words) in [
         ("file db.test", "line 3: `file db.test` is not supported"),
@@ -143,33 +143,49 @@ fn a_block_with_a_mistake_is_skipped_as_a_whole() {
             "{:?}",
             reading.issues
         );
-        assert_eq!(ask(&reading, "a.test"), "outside", "{line}");
+        assert_eq!(ask(&reading, "x.a.test"), "Fail", "{line}");
+        assert_eq!(ask(&reading, "c.test"), "outside", "{line}");
         assert_eq!(ask(&reading, "b.test"), "[192.0.2.1] 3600", "{line}");
     }
 }
 
 #[test]
-fn misplaced_text_is_named_and_changes_nothing() {
-    let large = format!("forward . 192.0.2.1\n#{}", "ä".repeat(40_000));
-    for (key, text, words) in [
-        ("a.server", "a.test:5353 { forward . 192.0.2.1 }", "port 53"),
-        ("a.server", ".:53 { forward . 192.0.2.1 }", "built in"),
-        ("a.server", "a.test { forward . 192.0.2.1", "brace"),
-        ("a.server", "forward . 192.0.2.1", ".override"),
-        ("a.override", "a.test { forward . 192.0.2.1 }", ".server"),
-        ("a.override", "hosts { 192.0.2.1 a.test }", "fallthrough"),
-        ("a.override", "log", "`log` has no effect"),
-        ("a.override", &large, "64 KiB"),
-        ("Corefile", "a.test { forward . 192.0.2.1 }", "must end in"),
+#[rustfmt::skip]
+fn skipped_text_fails_its_own_names() {
+    let large = format!("#{}\nhosts {{\n192.0.2.1 a.test\nfallthrough\n}}", "ä".repeat(40_000));
+    let large_server = format!("#{}\ntest {{\nforward . 192.0.2.1\n}}", "ä".repeat(40_000));
+    for (key, text, words, own, others) in [
+        ("a.server", "a.test:5353 { forward . 192.0.2.1 }", "port 53", "outside", "outside"),
+        ("a.server", ".:53 { forward . 192.0.2.1 }", "built in", "Fail", "Fail"),
+        ("a.server", ".:53 { log .\nhosts { 192.0.2.1 a.test }\nforward . /etc/resolv.conf }", "built in", "Fail", "outside"),
+        ("a.server", "a.test { forward . 192.0.2.1", "brace", "Fail", "outside"),
+        ("a.server", "forward . 192.0.2.1", ".override", "Fail", "Fail"),
+        ("a.server", &large_server, "64 KiB", "Fail", "outside"),
+        ("a.override", "a.test { forward . 192.0.2.1 }", ".server", "Fail", "outside"),
+        ("a.override", "hosts { 192.0.2.1 a.test }", "fallthrough", "Fail", "outside"),
+        ("a.override", "hosts /etc/coredns/custom/lan", "fallthrough", "Fail", "outside"),
+        ("a.override", "hosts { 192.0.2.256 a.test\nfallthrough }", "an IP address", "Fail", "outside"),
+        ("a.override", "forward a.test 192.0.2.1 { force_tcp }", "force_tcp", "Fail", "outside"),
+        ("a.override", "forward . pihole.dns.svc", "clusterIP", "Fail", "Fail"),
+        ("a.override", "forward . /etc/resolv.conf { force_tcp }", "force_tcp", "outside", "outside"),
+        ("a.override", "file /etc/coredns/custom/lan a.test", "not supported", "Fail", "outside"),
+        ("a.override", "rewrite name a.test 192.0.2.1", "hosts", "Fail", "outside"),
+        ("a.override", r"rewrite name regex (.*)\.test\.$ {2}.b", "a domain name", "Fail", "outside"),
+        ("a.override", r#"template IN CNAME { match "^a[.]test[.]$" }"#, "not supported", "Fail", "outside"),
+        ("a.override", "bufsize 1232\nforward a.test 192.0.2.1", "It is skipped", "[192.0.2.1:53] 30", "outside"),
+        ("a.override", "acl a.test { block }\nhosts { 192.0.2.1 a.test\nfallthrough }", "acl", "Fail", "outside"),
+        ("a.override", "log", "`log` has no effect", "outside", "outside"),
+        ("a.override", &large, "64 KiB", "Fail", "outside"),
+        ("Corefile", "a.test { forward . 192.0.2.1 }", "must end in", "outside", "outside"),
     ] {
-        let reading = reading(json!({key: text}));
-        assert!(
-            reading.issues[0].to_string().contains(words),
-            "{:?}",
-            reading.issues
-        );
-        assert_eq!(ask(&reading, "a.test"), "outside", "{words}");
+        let reading = reading(json!({key: text, "lan": "192.0.2.1 a.test"}));
+        assert!(reading.issues[0].to_string().contains(words), "{:?}", reading.issues);
+        assert_eq!([ask(&reading, "a.test"), ask(&reading, "b.example")], [own, others], "{:?}", reading.issues);
     }
+
+    // `a.test {` and a comment in Latin-1.
+    let binary = read(&json!({"binaryData": {"a.server": "YS50ZXN0IHsgI+Q="}}));
+    assert_eq!(ask(&binary, "a.test"), "Fail");
 }
 
 #[test]
