@@ -3,6 +3,7 @@
 use super::chunk_pool::ChunkPool;
 use super::negotiate::Form;
 use super::{encode, gzip};
+use crate::authz::node_limits::foreign_pods::{PodReader, visible};
 use crate::budgets::stored::decode_for_table;
 use crate::kinds::Kind;
 use crate::objects::managed_fields;
@@ -61,9 +62,10 @@ impl Api {
         &self,
         call: &Call<'_>,
         code: u16,
-        mut json: Bytes,
+        json: Bytes,
     ) -> ApiResult<Response<Body>> {
         let form = call.form()?;
+        let mut json = visible(PodReader::of(call).as_ref(), json)?;
         if form != Form::Metadata {
             json = self.converted(call.requested_kind, json).await?;
         }

@@ -1,6 +1,7 @@
 //! Handles GET and LIST.
 
 use super::selection::{Need, Search, Selection};
+use crate::authz::node_limits::foreign_pods::{PodReader, visible};
 use crate::authz::node_limits::{NODE_NAME, PODS};
 use crate::budgets::ListCharge;
 use crate::custom_kinds::Converter;
@@ -290,11 +291,12 @@ impl Api {
         let lease_cache = &self.inner.lease_cache;
         let revision = lease_cache.list_revision(call.kind, page.revision);
         let metadata = list_metadata(revision, next, page.remaining);
+        let reader = PodReader::of(call);
         let items = form::Items {
             bytes: page.items.iter().map(|item| item.json.len()).sum(),
             objects: Box::new(
                 self.objects_of(call.kind, selection)
-                    .map(|item| Ok(item?.json)),
+                    .map(move |item| visible(reader.as_ref(), item?.json)),
             ),
         };
         match call.form()? {

@@ -5,6 +5,7 @@ use super::delete::last_state;
 use super::read::{Selectors, needs_conversion};
 use super::selection::{DEFERRED_BYTES_MIN, Need};
 use super::watch_events::{EventId, line, value_line};
+use crate::authz::node_limits::foreign_pods::{PodReader, reduced};
 use crate::budgets::stored::decode_for_table;
 use crate::custom_kinds::DefinitionWatch;
 use crate::encoding::negotiate::Form;
@@ -53,6 +54,7 @@ struct WatchStream {
     bookmarks: bool,
     /// Whether removed pods are sent in their [`last_state`]. Our own components do not need it.
     marks_removed_pods: bool,
+    pod_reader: Option<PodReader>,
     watch: Watch,
     ready: VecDeque<Bytes>,
     /// Objects of the initial state that were not sent yet.
@@ -151,6 +153,7 @@ impl Api {
             headers_sent: false,
             bookmarks,
             marks_removed_pods: !call.is_from_component(),
+            pod_reader: PodReader::of(call),
             watch,
             ready: VecDeque::new(),
             initial: initial.map(|selection| Box::new(self.objects_of(call.kind, selection)) as _),
@@ -364,6 +367,7 @@ impl WatchStream {
                 event_type,
                 kind: self.kind,
                 form: self.form,
+                is_reduced: self.is_reduced(&json),
             };
             self.api.inner.watch_events.get_or_encode(&id, encode)
         };
@@ -405,8 +409,15 @@ impl WatchStream {
         self.next_bookmark = Instant::now() + self.bookmark_interval;
     }
 
+    fn is_reduced(&self, json: &[u8]) -> bool {
+        let reader = self.pod_reader.as_ref();
+        reader.is_some_and(|reader| reader.is_foreign(json))
+    }
+
     /// The line of an event with a stored object.
     fn encode(&self, event_type: &str, json: &[u8]) -> ApiResult<Bytes> {
+        let pod = self.is_reduced(json).then(|| reduced(json)).transpose()?;
+        let json = pod.as_deref().unwrap_or(json);
         Ok(match self.form {
             Form::Json | Form::WithoutManagedFields | Form::Discovery => {
                 let converted = form::to_version(self.kind, json)?;

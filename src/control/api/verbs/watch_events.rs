@@ -18,6 +18,8 @@ pub(crate) struct EventId<'k> {
     pub event_type: &'static str,
     pub kind: &'static Kind,
     pub form: Form,
+    /// For an agent, to which the pod does not belong.
+    pub is_reduced: bool,
 }
 
 struct CachedLine {
@@ -26,6 +28,7 @@ struct CachedLine {
     event_type: &'static str,
     kind: &'static Kind,
     form: Form,
+    is_reduced: bool,
     line: Bytes,
 }
 
@@ -44,6 +47,7 @@ impl EventCache {
             event.revision == id.revision
                 && event.key == *id.key
                 && (event.event_type, event.form) == (id.event_type, id.form)
+                && event.is_reduced == id.is_reduced
                 && std::ptr::eq(event.kind, id.kind)
         };
         if let Some(event) = lock().iter().find(is_it) {
@@ -64,6 +68,7 @@ impl EventCache {
             event_type: id.event_type,
             kind: id.kind,
             form: id.form,
+            is_reduced: id.is_reduced,
             line: line.clone(),
         });
         Ok(line)
@@ -103,6 +108,7 @@ mod tests {
                 event_type,
                 kind: &crate::kinds::all()[0],
                 form,
+                is_reduced: false,
             };
             let mut is_encoded = false;
             let _ = cache.get_or_encode(&id, || {

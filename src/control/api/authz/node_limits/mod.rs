@@ -4,6 +4,7 @@
 //! Upstream keeps a graph of all pods and their references. Here each check reads the node's own pods, which needs far less
 //! memory. [`writes`] lists what agents may write.
 
+pub(crate) mod foreign_pods;
 mod pod_index;
 mod references;
 mod volume_secrets;

@@ -40,6 +40,74 @@ async fn ask_all(server: &Server, table: Vec<(String, Value, u16)>) {
 }
 
 #[tokio::test]
+async fn agents_get_no_password_of_another_nodes_pod() {
+    let server = server().await;
+    let first = server
+        .request_ok(&format!("POST {PODS}"), pod("first"))
+        .await;
+    for (name, node, word) in [
+        ("own", "n", "mine1"),
+        ("foreign", "m", "hunter2"),
+        ("unbound", "", "hunter2"),
+    ] {
+        let command = json!({"exec": {"command": [word]}});
+        let probe = json!({"httpGet": {"port": 80, "httpHeaders": [{"name": "a", "value": word}]}});
+        let container = json!({"name": "c", "image": "i:1", "command": [word], "args": [word],
+            "env": [{"name": "A", "value": word}], "ports": [{"name": "web", "containerPort": 80}],
+            "livenessProbe": command, "readinessProbe": probe, "lifecycle": {"preStop": command}});
+        let pod = json!({"metadata": {"name": name, "labels": {"app": "shop"}, "annotations": {"a": word}},
+            "spec": {"nodeName": node, "containers": [container], "initContainers": [{"name": "i", "image": "i:1", "args": [word]}]}});
+        server.request_ok(&format!("POST {PODS}"), pod).await;
+
+        let ended = json!({"terminated": {"exitCode": 1, "message": word}});
+        let status = json!({"status": {"message": word, "podIP": "10.42.0.7", "podIPs": [{"ip": "10.42.0.7"}],
+            "containerStatuses": [{"name": "c", "image": "i:1", "imageID": "", "ready": false, "restartCount": 1, "lastState": ended}]}});
+        server
+            .request_ok(&format!("PATCH {PODS}/{name}/status"), status)
+            .await;
+    }
+
+    let read = async |user, path: &str, accept: &str| {
+        let request = http::Request::get(path).header("accept", accept);
+        let request = request.body(axum::body::Body::empty()).unwrap();
+        let response = server.api.handle(Some(user), request).await;
+        assert_eq!(response.status(), 200, "{path} {accept}");
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+        String::from_utf8_lossy(&body.unwrap()).into_owned()
+    };
+    let revision = first["metadata"]["resourceVersion"].as_str().unwrap();
+    let watch = format!("{PODS}?includeObject=Object&watch=1&timeoutSeconds=1");
+    let paths = [
+        format!("{PODS}/foreign?includeObject=Object"),
+        format!("{PODS}?includeObject=Object"),
+        format!("{watch}&resourceVersion={revision}"),
+        watch,
+    ];
+    let forms = [
+        "application/json",
+        "application/vnd.kubernetes.protobuf",
+        "application/json;as=Table;g=meta.k8s.io;v=v1",
+    ];
+    let check = async |path: &String, accept| {
+        // Watches share their encoded events.
+        assert!(
+            read(super::super::admin(), path, accept)
+                .await
+                .contains("hunter2")
+        );
+        let text = read(agent("n"), path, accept).await;
+        assert!(!text.contains("hunter2"), "{path} {accept}: {text}");
+        for needed in ["shop", "web", "10.42.0.7"] {
+            assert!(text.contains(needed), "{path} {accept}: {text}");
+        }
+        assert_eq!(text.contains("mine1"), !path.contains("foreign"), "{path}");
+    };
+    let cases = paths.iter().flat_map(|path| forms.map(|form| (path, form)));
+    futures::future::join_all(cases.map(|(path, form)| check(path, form))).await;
+    server.raft.close().await;
+}
+
+#[tokio::test]
 async fn agents_read_what_their_pods_reference() {
     let server = server().await;
     for name in ["mine", "other", "none"] {
