@@ -10,6 +10,7 @@ mod checks;
 mod cluster;
 mod cmdline;
 mod facts;
+mod firewall;
 mod fix;
 mod gather;
 mod hardware;

@@ -1,6 +1,7 @@
 //! Tries the running machine's network: whether `nft` and the kernel take our rules, which addresses and networks the host
-//! has, and what its firewalls block. `--fix` opens ufw and firewalld in their own terms.
+//! has, and what its firewalls block.
 
+use super::firewall::{Firewall, Invocation, Openings, own_networks};
 use super::service_options::ServiceOptions;
 use super::{Check, Level};
 use coracle_api::bootstrap::SERVICE_NETWORK;
@@ -12,22 +13,13 @@ use coracle_network::{NetworkConfig, NetworkError, PodCidr, nft, nft_support};
 use coracle_node::data_dir::host_record::HostRecord;
 use coracle_node::{ClusterConfig, ClusterRanges, RequestedRanges};
 use std::path::Path;
-use std::process::Command;
 
 /// What the node of this host uses, or would use.
 struct Node {
     network: NetworkConfig,
     ranges: ClusterRanges,
-    /// Ports that other hosts must reach: `6443/tcp`.
-    ports: Vec<String>,
+    openings: Openings,
     ways: Vec<Way>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Firewall {
-    Ufw,
-    Firewalld,
-    Other,
 }
 
 /// The trial adds links and rules to the host while it runs.
@@ -127,7 +119,7 @@ impl Node {
         let udp = [options.mesh_port]
             .into_iter()
             .chain(vxlan)
-            .map(|port| format!("{port}/udp"));
+            .map(|port| (port, "udp"));
         let mut ways = vec![
             Way::PodToDns,
             Way::PodToHost(options.listen.port()),
@@ -137,22 +129,22 @@ impl Node {
             Way::OutsideToMesh(options.mesh_port),
         ];
         ways.extend(tcp.iter().copied().map(Way::OutsideToTcp));
+
+        let pods6 = network.cluster_cidr6.map(|v6| v6.to_string());
+        let openings = Openings {
+            pods: [network.cluster_cidr.to_string()]
+                .into_iter()
+                .chain(pods6)
+                .collect(),
+            neighbours: own_networks(host),
+            ports: udp.chain(tcp.iter().map(|port| (*port, "tcp"))).collect(),
+        };
         Node {
             network,
             ranges,
-            ports: udp
-                .chain(tcp.iter().map(|port| format!("{port}/tcp")))
-                .collect(),
+            openings,
             ways,
         }
-    }
-
-    fn pod_networks(&self) -> Vec<String> {
-        let v6 = self.network.cluster_cidr6.map(|v6| v6.to_string());
-        [self.network.cluster_cidr.to_string()]
-            .into_iter()
-            .chain(v6)
-            .collect()
     }
 }
 
@@ -238,9 +230,9 @@ async fn firewall(node: &Node, trial: FirewallTrial<'_>) -> Result<Check, Networ
 
     let firewall = Firewall::find(&chains);
     let mut blocked = trial::blocked(&node.network, &node.ways).await?;
-    let commands = firewall.commands(&node.pod_networks(), &node.ports);
+    let commands = firewall.commands(&node.openings);
     if let Some(fixed) = fixed.filter(|_| !blocked.is_empty() && !commands.is_empty()) {
-        fixed.extend(commands.iter().map(|command| run(command)));
+        fixed.extend(commands.iter().map(run));
         blocked = trial::blocked(&node.network, &node.ways).await?;
     }
     if forward_policy::is_pending(&node.network) && blocked.iter().all(|way| way.is_forwarded()) {
@@ -262,18 +254,26 @@ async fn firewall(node: &Node, trial: FirewallTrial<'_>) -> Result<Check, Networ
             Way::OutsideToPod | Way::OutsideToTcp(_) | Way::OutsideToMesh(_)
         )
     });
-    let remedy = match firewall {
-        Firewall::Other => format!(
-            "accept incoming and forwarded packets from {0}, forwarded ones to {0}, and the ports {1}",
-            node.pod_networks().join(" and "),
-            node.ports.join(", ")
-        ),
-        _ => format!("`coracle doctor --fix`, or: {}", commands.join("; ")),
-    };
-    let remedy = if is_certain {
+    if !is_certain {
+        match firewall.admits_neighbours(&node.openings) {
+            Ok(true) => {
+                let networks = node.openings.neighbours.iter().map(ToString::to_string);
+                let networks = networks.collect::<Vec<_>>().join(", ");
+                return Ok(Check::ok(
+                    subject,
+                    format!("lets pods pass, and hosts of {networks}"),
+                ));
+            }
+            Ok(false) => {}
+            Err(error) => return Ok(unknown(subject, &error)),
+        }
+    }
+
+    let remedy = remedy(&node.openings, &commands);
+    let remedy = if is_certain || node.openings.neighbours.is_empty() {
         remedy
     } else {
-        format!("fine if you allow only your own network; otherwise {remedy}")
+        format!("fine if your own rules allow your network; otherwise {remedy}")
     };
     let blocked: Vec<String> = blocked.into_iter().map(describe).collect();
     Ok(Check::new(
@@ -282,6 +282,25 @@ async fn firewall(node: &Node, trial: FirewallTrial<'_>) -> Result<Check, Networ
         format!("{} blocks {}", firewall.name(), blocked.join(", ")),
         remedy,
     ))
+}
+
+fn remedy(openings: &Openings, commands: &[Invocation]) -> String {
+    if commands.is_empty() {
+        let ports = openings
+            .ports
+            .iter()
+            .map(|(port, protocol)| format!("{port}/{protocol}"));
+        return format!(
+            "accept incoming and forwarded packets from {0}, and from your network forwarded ones to {0} and the ports {1}",
+            openings.pods.join(" and "),
+            ports.collect::<Vec<_>>().join(", ")
+        );
+    }
+    if openings.neighbours.is_empty() {
+        return "the board is in no local network; connect it and run `coracle doctor --fix`, or allow your clients yourself".to_owned();
+    }
+    let commands: Vec<String> = commands.iter().map(Invocation::text).collect();
+    format!("`coracle doctor --fix`, or: {}", commands.join("; "))
 }
 
 fn describe(way: Way) -> String {
@@ -296,72 +315,9 @@ fn describe(way: Way) -> String {
     }
 }
 
-impl Firewall {
-    fn find(chains: &str) -> Firewall {
-        let ufw = std::fs::read_to_string("/etc/ufw/ufw.conf").unwrap_or_default();
-        if chains.contains("table inet firewalld") {
-            Firewall::Firewalld
-        } else if ufw.lines().any(|line| line.trim() == "ENABLED=yes") {
-            Firewall::Ufw
-        } else {
-            Firewall::Other
-        }
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Firewall::Ufw => "ufw",
-            Firewall::Firewalld => "firewalld",
-            Firewall::Other => "it",
-        }
-    }
-
-    /// Commands whose rules survive a reboot.
-    fn commands(self, pods: &[String], ports: &[String]) -> Vec<String> {
-        match self {
-            Firewall::Ufw => {
-                let rules = pods.iter().flat_map(|pods| {
-                    ["allow from", "route allow from", "route allow to"]
-                        .map(|rule| format!("{rule} {pods}"))
-                });
-                let rules = rules.chain(ports.iter().map(|port| format!("allow {port}")));
-                rules
-                    .map(|rule| format!("ufw {rule} comment coracle"))
-                    .collect()
-            }
-            Firewall::Firewalld => {
-                let options = |name: &str, values: &[String]| {
-                    values
-                        .iter()
-                        .map(|value| format!("--{name}={value}"))
-                        .collect::<Vec<_>>()
-                        .join(" ")
-                };
-                vec![
-                    format!(
-                        "firewall-cmd --permanent --zone=trusted {}",
-                        options("add-source", pods)
-                    ),
-                    format!("firewall-cmd --permanent {}", options("add-port", ports)),
-                    "firewall-cmd --reload".to_owned(),
-                ]
-            }
-            Firewall::Other => Vec::new(),
-        }
-    }
-}
-
-fn run(command: &str) -> String {
-    let mut words = command.split(' ');
-    match Command::new(words.next().unwrap_or_default())
-        .args(words)
-        .output()
-    {
-        Ok(output) if output.status.success() => format!("fixed the firewall: {command}"),
-        Ok(output) => format!(
-            "not fixed: {command}: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        ),
-        Err(error) => format!("not fixed: {command}: {error}"),
+fn run(command: &Invocation) -> String {
+    match command.run() {
+        Ok(_) => format!("fixed the firewall: {}", command.text()),
+        Err(error) => format!("not fixed: {}: {error}", command.text()),
     }
 }
