@@ -174,11 +174,7 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     );
     match hidden_programs::check(&plan, &changes.objects, &changes.wanted, &live).await {
         // The project may still run under Docker.
-        Err(error)
-            if args.create.dry_run || !hidden_programs::may_refuse(&plan.deployed, &live) =>
-        {
-            eprintln!("Warning: {error}");
-        }
+        Err(error) if args.create.dry_run => eprintln!("Warning: {error}"),
         checked => checked?,
     }
 
