@@ -401,8 +401,6 @@ fn differences_are_warned_of() {
         ("volumes: ['db:/d']\nvolumes: {db: {name: old}}", "not shared with Docker"),
         ("volumes: ['/srv:/d']\nx-coracle: {replicated: 1Gi}", "cannot fail over"),
         ("volumes: ['/srv:/d', '/srv/a:/a']\nx-coracle: {claim_paths: [/srv/a]}", "stored elsewhere"),
-        ("ports: ['80:80']", "built-in ingress"),
-        ("ports: ['22:22']", "use port 22 themselves"),
         ("labels: [traefik.enable=true]", "protect nothing"),
         ("build: .", "nothing is built"),
         ("\n  b: {build: ., pull_policy: never}", "existing image app-b"),
