@@ -178,6 +178,7 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
         parts.service,
         [&http, &https],
         parts.catalog.clone(),
+        routes.subscribe(),
         has_routes.clone(),
     );
     let log = server.access_log.clone();

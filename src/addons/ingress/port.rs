@@ -40,6 +40,10 @@ impl ListenPort {
         Ok(port)
     }
 
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     pub(crate) fn number(&self) -> u16 {
         self.address.port()
     }

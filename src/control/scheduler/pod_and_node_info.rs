@@ -6,6 +6,7 @@ use super::resources::{RequestKind, Resources, pod_requests};
 use coracle_object::host_port::{self, HostPort};
 use coracle_object::interner::Interner;
 use coracle_object::topology::{REGION, ZONE};
+use coracle_records::held_ports::IngressPorts;
 use k8s_openapi::Metadata;
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorTerm, Pod, PodSpec, Taint, Toleration,
@@ -41,10 +42,12 @@ pub struct NodeInfo {
     pub allocatable: Resources,
     /// Sizes in bytes of the images on the node, by each of their names.
     pub images: BTreeMap<String, i64>,
+    pub ingress_ports: IngressPorts,
 }
 
 impl NodeInfo {
     pub fn read(node: Node) -> NodeInfo {
+        let ingress_ports = IngressPorts::of_node(&node);
         let spec = node.spec.unwrap_or_default();
         let status = node.status.unwrap_or_default();
         let amounts = status.allocatable.or(status.capacity);
@@ -61,7 +64,17 @@ impl NodeInfo {
             taints: spec.taints.unwrap_or_default(),
             allocatable: Resources::read(amounts.as_ref()),
             images,
+            ingress_ports,
         }
+    }
+
+    /// Whether the pod would divert a port of the built-in ingress. On the host's network it cannot: it has to bind the port.
+    pub fn has_ingress_conflict(&self, pod: &PodInfo) -> bool {
+        let is_held = |port: &HostPort| {
+            self.ingress_ports
+                .holds_host_port((&port.protocol, port.port), &port.address)
+        };
+        !pod.uses_host_network && pod.ports.iter().any(is_held)
     }
 
     /// Region and zone.
@@ -114,6 +127,7 @@ pub struct PodTemplateInfo {
     pub preferred_node_affinity: Vec<(i64, NodeSelectorTerm)>,
     pub rules: PodConstraints,
     pub ports: Vec<HostPort>,
+    pub uses_host_network: bool,
     /// Image references, each with a tag.
     pub images: BTreeSet<String>,
     /// Number of containers, which limits the image score.
@@ -239,6 +253,7 @@ impl PodInfo {
                 .map(|term| (i64::from(term.weight), term.preference.clone()))
                 .collect(),
             ports: host_port::host_ports(&spec),
+            uses_host_network: spec.host_network == Some(true),
             images: images(&spec),
             containers: spec.containers.len() + spec.init_containers.iter().flatten().count(),
             requests,

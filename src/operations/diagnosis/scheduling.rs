@@ -4,10 +4,11 @@ use super::cause::Cause;
 use super::cluster::workload_of;
 use super::pod_facts::{Lookup, PodFacts};
 use coracle_object::conditions::condition;
-use coracle_object::json_fields::{boolean, list, map, present, text};
+use coracle_object::json_fields::{boolean, integer, list, map, present, text};
 use coracle_object::pod::pod_resource;
 use coracle_object::quantity::Quantity;
 use coracle_object::unschedulable as reason;
+use coracle_records::held_ports::IngressPorts;
 use serde_json::Value;
 
 /// Turns the scheduler's message into a cause.
@@ -328,7 +329,29 @@ fn recreate_command(facts: &PodFacts) -> String {
     ))
 }
 
+/// Why a node's built-in ingress keeps the pod away.
+fn ingress_conflict(pod: &Value, node: &Value) -> Option<String> {
+    let held = IngressPorts::of_json(node);
+    let containers = list(pod, "/spec/containers").iter();
+    let mut ports = containers.flat_map(|container| list(container, "/ports"));
+    ports.find_map(|port| {
+        let number = i32::try_from(integer(port, "/hostPort")).ok()?;
+        let is_held =
+            held.holds_host_port((text(port, "/protocol"), number), text(port, "/hostIP"));
+        let name = text(node, "/metadata/name");
+        (is_held && !boolean(pod, "/spec/hostNetwork")).then(|| {
+            format!("its hostPort {number} belongs to the built-in ingress on node {name}")
+        })
+    })
+}
+
 fn ports(facts: &PodFacts, message: &str) -> Cause {
+    let mut nodes = facts.nodes.iter().flatten();
+    if let Some(why) = nodes.find_map(|node| ingress_conflict(&facts.pod, node)) {
+        return unschedulable(&why, message).mend(
+            "publish the application through an Ingress or on another port, or start the server without --ingress",
+        );
+    }
     if let Some(old) = &facts.predecessor
         && let Some(port) =
             host_ports(old).find(|port| host_ports(&facts.pod).any(|own| own == *port))

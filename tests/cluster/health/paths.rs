@@ -34,6 +34,13 @@ webhooks:
   admissionReviewVersions: [v1]
 ";
 
+const RIVAL: &str = "
+apiVersion: v1
+kind: Service
+metadata: {name: rival}
+spec: {type: LoadBalancer, selector: {app: probed}, ports: [{port: 80, targetPort: 8080}]}
+";
+
 pub fn named_until_mended() {
     let mut lab = Lab::cluster_with(&["--ingress"], 1, 0);
     lab.nodes[0].apply(BROKEN);
@@ -67,4 +74,11 @@ pub fn named_until_mended() {
     node.coracle(&["delete", "validatingwebhookconfiguration/uninstalled"])
         .must();
     assert!(eventually(|| has_codes(&[])));
+
+    // A newcomer waits for the ingress's port.
+    node.apply(RIVAL);
+    assert!(eventually(|| {
+        let status = node.coracle(&["status"]).stdout;
+        status.contains("80/TCP of the nodes' addresses belongs to the built-in ingress")
+    }));
 }

@@ -1,6 +1,6 @@
 //! Decides whether the pool has an address to spare for the ingress. Pure.
 //!
-//! Nobody has asked for that address, so every other Service comes first, also one that is created later.
+//! Nobody has asked for that address, so every other Service comes first until the ingress serves a site there.
 
 use super::state::{State, has_our_name};
 use coracle_object::json_fields::{Fields, list, text};
@@ -56,6 +56,13 @@ pub fn requested(service: &Value) -> Option<&str> {
 fn allocated(service: &Value) -> impl Iterator<Item = IpAddr> {
     let entries = list(service, "/status/loadBalancer/ingress").iter();
     entries.filter_map(|entry| text(entry, "/ip").parse().ok())
+}
+
+pub fn has_address(state: &State) -> bool {
+    let mut own = state.service().into_iter().flat_map(allocated);
+    state
+        .pool()
+        .is_some_and(|pool| own.any(|address| pool.contains(address)))
 }
 
 pub fn has_spare_address(state: &State) -> bool {

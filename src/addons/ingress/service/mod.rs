@@ -16,16 +16,19 @@ pub use address::AddressChoice;
 pub use retire::retire;
 
 use crate::port::ListenPort;
+use crate::routes::Routes;
 use coracle_client::Client;
 use coracle_client::back_off::BackOff;
 use coracle_network::catalog::Catalog;
 use coracle_network::reachability::is_on_lan;
 use coracle_object::json_fields::text;
+use coracle_records::held_ports::IngressPorts;
 use http::Method;
 use plan::Server;
 use state::{State, Watches};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -48,7 +51,7 @@ const HANDOVER_TIME: Duration = Duration::from_millis(500);
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Deps {
-    /// Writes the Service, its slices and the IngressClass.
+    /// Writes the Service, its slices, the IngressClass and an annotation of the Node.
     pub client: Client,
     pub node: String,
     /// The node's addresses on the pod network.
@@ -209,6 +212,7 @@ pub(crate) async fn run(
     deps: Deps,
     [http, https]: [&ListenPort; 2],
     catalog: Catalog,
+    routes: watch::Receiver<Arc<Routes>>,
     has_routes: CancellationToken,
 ) {
     let mut reconciler = Reconciler {
@@ -217,6 +221,7 @@ pub(crate) async fn run(
             node: deps.node,
             gateways: deps.gateways,
             address: deps.address,
+            listeners: IngressPorts::annotation([http.address(), https.address()]),
             listens_everywhere: http.is_on_all_addresses() && https.is_on_all_addresses(),
             ..Server::default()
         },
@@ -232,6 +237,7 @@ pub(crate) async fn run(
             &mut reconciler,
             [http.endpoints(), https.endpoints()],
             catalog,
+            routes,
         )
         .await;
     };
@@ -248,6 +254,7 @@ async fn follow(
     reconciler: &mut Reconciler,
     [mut http, mut https]: [watch::Receiver<Vec<SocketAddr>>; 2],
     catalog: Catalog,
+    mut routes: watch::Receiver<Arc<Routes>>,
 ) {
     let mut watches = Watches::new(&reconciler.client, &reconciler.server.node);
     let mut outages = catalog.outages();
@@ -256,10 +263,12 @@ async fn follow(
         tokio::select! {
             () = watches.apply_next(&mut reconciler.state) => {}
             Ok(()) = outages.changed() => {}
+            Ok(()) = routes.changed() => {}
             Ok(()) = http.changed() => {}
             Ok(()) = https.changed() => {}
             Some(()) = futures::future::OptionFuture::from(due.map(sleep_until)) => {
                 reconciler.server.endpoints = [http.borrow().clone(), https.borrow().clone()];
+                reconciler.server.has_sites = routes.borrow().entries().next().is_some();
                 let stopped = outages.borrow().stopped.clone();
                 due = reconciler.reconcile(&stopped).await.map(|pause| Instant::now() + pause);
                 continue;

@@ -1,12 +1,13 @@
 //! Decides what one server writes. Pure. All servers come to the same Service, whatever their flags are.
 
-use super::address::{AddressChoice, has_spare_address, requested};
+use super::address::{AddressChoice, has_address, has_spare_address, requested};
 use super::state::{FAMILIES, State, is_ready, node_of, slice_name};
-use super::write::{SERVICES, SLICES, Write};
+use super::write::{NODES, SERVICES, SLICES, Write};
 use coracle_object::json_fields::{Fields, FieldsMut, list, map, present, text};
 use coracle_records::annotations::ingress::{
     CHOSEN_ADDRESSES, MANAGER, MANAGER_LABEL, NAME_LABEL, SERVICE,
 };
+use coracle_records::held_ports::INGRESS_LISTENERS;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -26,6 +27,9 @@ pub struct Server {
     pub gateways: Vec<IpAddr>,
     /// Where HTTP and HTTPS accept connections on the pod network.
     pub endpoints: [Vec<SocketAddr>; 2],
+    /// The value of [`INGRESS_LISTENERS`].
+    pub listeners: Option<String>,
+    pub has_sites: bool,
     pub listens_everywhere: bool,
     pub is_on_pool_lan: bool,
     pub address: Option<AddressChoice>,
@@ -39,6 +43,13 @@ pub fn writes(state: &State, server: &Server) -> Vec<Write> {
     let Some(node) = state.node().filter(|_| state.is_synced()) else {
         return Vec::new();
     };
+    let annotated = json!({"metadata": {"annotations": {INGRESS_LISTENERS: server.listeners}}});
+    let mut writes = service_writes(state, server, node);
+    writes.extend(Write::ensuring(NODES, Some(node), annotated));
+    writes
+}
+
+fn service_writes(state: &State, server: &Server, node: &Value) -> Vec<Write> {
     let existing = state.service();
     let is_labelled =
         |service: &Value| service.field(["metadata", "labels", MANAGER_LABEL]) == MANAGER;
@@ -227,5 +238,7 @@ fn is_load_balancer(state: &State, server: &Server, node: &Value, is_chosen: boo
         || state
             .slices()
             .any(|slice| map(slice, "/metadata/annotations").contains_key(NO_AUTOMATIC_ADDRESS));
-    !has_objection && has_spare_address(state)
+    // The next holder of the address would get the sites' visitors.
+    let is_in_use = server.has_sites && has_address(state);
+    !has_objection && (is_in_use || has_spare_address(state))
 }

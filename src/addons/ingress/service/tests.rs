@@ -209,3 +209,18 @@ fn a_fight_slows_down() {
     assert!(pacing.pause_after_writes(now) >= PAUSE_MAX / 2);
     assert_eq!(pacing.pause_after_writes(now + QUIET_TIME), BATCH_DELAY);
 }
+
+#[test]
+fn an_address_with_sites_is_not_given_up() {
+    let mut servers = [Server {
+        has_sites: true,
+        ..server("a")
+    }];
+    let mut cluster = Cluster::new(Some("10.9.0.1"));
+    cluster.settle(&mut servers);
+    let allocated = json!({"status": {"loadBalancer": {"ingress": [{"ip": "10.9.0.1"}]}}});
+    cluster.patch(OURS, &allocated);
+
+    cluster.patch("other", &balancer("", ""));
+    assert_eq!(cluster.settle(&mut servers)["spec"]["type"], "LoadBalancer");
+}

@@ -1,10 +1,11 @@
-//! Writes of the Service and its slices, as data.
+//! Writes of the Service, its slices and the Node, as data.
 
 use coracle_client::{Client, ClientError, PatchType};
 use coracle_object::json_fields::{FieldsMut, text};
 use http::Method;
 use serde_json::Value;
 
+pub const NODES: &str = "/api/v1/nodes";
 pub const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
 pub const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices";
 

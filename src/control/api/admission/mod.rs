@@ -9,6 +9,7 @@ mod connection;
 mod default_class;
 mod ineffective;
 mod ingress_class;
+mod ingress_ports;
 mod limit_range;
 mod mirror;
 mod namespace_defaults;
@@ -68,7 +69,10 @@ impl Api {
             }
             ("", "services") => {
                 compose_services::limit_loopback(&self.inner.store, object)?;
-                Ok(check_balancer_class(&Value::Null, object))
+                ingress_ports::keep_record(call, &Value::Null, object);
+                let verdict =
+                    ingress_ports::check_service(&self.inner.store, &Value::Null, object)?;
+                Ok(verdict.and(check_balancer_class(&Value::Null, object)))
             }
             ("certificates.k8s.io", "certificatesigningrequests") => {
                 Ok(certificate_requests::set_requester(call.user, object))
@@ -134,7 +138,10 @@ impl Api {
             // A status update can change annotations too.
             ("", "services", _) => {
                 compose_services::limit_loopback(&self.inner.store, object)?;
-                let verdict = compose_services::check(&self.inner.store, before, object)?;
+                ingress_ports::keep_record(call, before, object);
+                let verdict = compose_services::check(&self.inner.store, before, object)?.and(
+                    ingress_ports::check_service(&self.inner.store, before, object)?,
+                );
                 Ok(verdict.and(check_balancer_class(before, object)))
             }
             ("", "pods", Some(Subresource::Resize)) => self.check_limits(kind, object),
@@ -186,6 +193,9 @@ impl Api {
             return Ok(Err(why));
         }
         if let Err(why) = runtime_class::admit(&self.inner.store, pod)? {
+            return Ok(Err(why));
+        }
+        if let Err(why) = ingress_ports::check_pod(&self.inner.store, pod)? {
             return Ok(Err(why));
         }
         priority::admit(&self.inner.store, pod)

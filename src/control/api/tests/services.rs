@@ -335,3 +335,40 @@ async fn the_ip_family_policy_adds_and_removes_the_second_address() {
     assert_eq!(claims(&server), 1);
     server.raft.close().await;
 }
+
+#[tokio::test]
+async fn newcomers_do_not_get_the_ports_of_the_ingress() {
+    let server = server().await;
+    let services = "/api/v1/namespaces/default/services";
+    let create = format!("POST {services}");
+    let external = |name: &str, address: &str, port: u16| {
+        json!({"metadata": {"name": name, "annotations": {"coracle.dev/held-ports": "80/TCP"}},
+            "spec": {"externalIPs": [address], "ports": [{"port": port}]}})
+    };
+    let earlier = server
+        .request_ok(&create, external("earlier", "192.0.2.1", 80))
+        .await;
+    assert!(!earlier.to_string().contains("80/TCP"), "{earlier}");
+
+    let node = json!({"metadata": {"name": "n", "annotations": {"coracle.dev/ingress": "true"}},
+        "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
+    server.request_ok("POST /api/v1/nodes", node).await;
+    let pod = |port: u16| {
+        json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n",
+            "containers": [{"name": "c", "image": "i:1", "ports": [{"containerPort": 80, "hostPort": port}]}]}})
+    };
+    let change = format!("PATCH {services}/earlier");
+    let pods = "POST /api/v1/namespaces/default/pods".to_owned();
+    for (request, body, expected) in [
+        (&create, external("a", "192.0.2.1", 443), 403),
+        (&create, external("b", "192.0.2.1", 81), 201),
+        (&create, external("c", "192.0.2.2", 443), 201),
+        (&change, json!({"metadata": {"labels": {"a": "b"}}}), 200),
+        (&change, json!({"spec": {"ports": [{"port": 443}]}}), 403),
+        (&pods, pod(80), 403),
+        (&pods, pod(81), 201),
+    ] {
+        let (code, answer) = server.request(request, body).await;
+        assert_eq!(code, expected, "{answer}");
+    }
+}

@@ -6,19 +6,14 @@ use super::{
 };
 use crate::cluster_state::{ClusterState, key};
 use coracle_object::address_pool::{AddressPool, AddressPoolError};
-use coracle_records::annotations::RUNS_INGRESS;
-use coracle_records::held_ports::{self, HELD_PORTS, Port};
+use coracle_records::annotations::ingress;
+use coracle_records::held_ports::{
+    self, HELD_PORTS, INGRESS_ADVICE, IngressPorts, Port, RESERVED_PORTS,
+};
 use k8s_openapi::api::core::v1::{Node, Service};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-
-/// Ports that Services cannot use on the nodes' own addresses: SSH, the API, the mesh and the kubelet. Without these
-/// the board would be unreachable.
-const RESERVED_PORTS: &[Port] = &[("TCP", 22), ("TCP", 6443), ("UDP", 7443), ("TCP", 10250)];
-
-/// The default ports of the nodes' own ingress.
-const INGRESS_PORTS: &[Port] = &[("TCP", 80), ("TCP", 443)];
 
 /// The result of an address allocation.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -28,7 +23,7 @@ pub struct Allocation {
     pub needs_announcer: bool,
     /// The value of [`HELD_PORTS`], which only Services on the nodes' own addresses have.
     pub held_ports: Option<String>,
-    /// Reason and message of the event if the allocation failed, or has taken ports from something else.
+    /// Reason and message of the event if the allocation failed.
     pub failure: Option<(&'static str, String)>,
 }
 
@@ -129,6 +124,21 @@ fn taken_addresses(state: &ClusterState, service: &Service) -> BTreeMap<IpAddr, 
             taken.insert(address, format!("{namespace}/{name}: {obstacle}"));
         }
     }
+
+    // A pool may contain a node's own address.
+    for node in state.nodes.iter().filter(|_| !is_ingress(service)) {
+        let held = IngressPorts::of_node(node);
+        for address in node_addresses(node) {
+            if !own.contains(&address) && ports(service).any(|port| held.holds(port, address)) {
+                let holder = format!(
+                    "{}/{}: both use a port",
+                    ingress::NAMESPACE,
+                    ingress::SERVICE
+                );
+                taken.insert(address, holder);
+            }
+        }
+    }
     taken
 }
 
@@ -195,7 +205,7 @@ fn free_address(
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     Held,
-    /// It has addresses and no record of its ports, as after an upgrade from 0.3.0 or a `kubectl replace`.
+    /// It has addresses and no record of its ports, as after an upgrade from 0.3.0 or the removal of the pool.
     Presumed,
     /// It holds other ports, and a refusal would interrupt them.
     Added,
@@ -244,36 +254,80 @@ fn taken_ports<'a>(
     taken
 }
 
-/// Why a Service cannot have this port of the nodes' addresses.
-fn port_obstacle(taken: &BTreeMap<Port, &Service>, port: Port) -> Option<String> {
-    let (protocol, number) = port;
-    if RESERVED_PORTS.contains(&port) {
-        return Some(format!(
-            "port {number}/{protocol} is reserved on the nodes' addresses"
-        ));
-    }
+/// The ports of the Service that the built-in ingress has had first, each with a node that runs it.
+fn ingress_ports<'a>(state: &'a ClusterState, service: &'a Service) -> BTreeMap<Port<'a>, &'a str> {
+    let own = allocated_addresses(Some(service));
+    let mut addresses = state.nodes.iter().flat_map(|node| node_addresses(node));
+    let is_on_nodes = addresses.any(|address| own.contains(&address));
+    let is_new = |claim| match claim {
+        Claim::Held => false,
+        Claim::Presumed => !is_on_nodes,
+        Claim::Added | Claim::Wanted => true,
+    };
 
-    let (namespace, name) = key(&taken.get(&port)?.metadata);
-    Some(format!(
-        "port {number}/{protocol} of the nodes' addresses belongs to Service {namespace}/{name}"
-    ))
+    let mut taken = BTreeMap::new();
+    for node in state.nodes.iter().filter(|_| !is_ingress(service)) {
+        let (held, addresses) = (IngressPorts::of_node(node), node_addresses(node));
+        for (port, claim) in claims(service) {
+            // A node that has no address yet will get one.
+            let is_held = match addresses.as_slice() {
+                [] => held.holds_host_port(port, ""),
+                addresses => addresses.iter().any(|address| held.holds(port, *address)),
+            };
+            if is_held && is_new(claim) {
+                taken.insert(port, node.metadata.name.as_deref().unwrap_or_default());
+            }
+        }
+    }
+    taken
+}
+
+fn is_ingress(service: &Service) -> bool {
+    let meta = &service.metadata;
+    let labels = meta.labels.as_ref();
+    let manager = labels.and_then(|labels| labels.get(ingress::MANAGER_LABEL));
+    meta.namespace.as_deref() == Some(ingress::NAMESPACE)
+        && meta.name.as_deref() == Some(ingress::SERVICE)
+        && manager.is_some_and(|manager| manager == ingress::MANAGER)
+}
+
+/// The ports of the nodes' addresses that the Service cannot have, each with the reason and the remedy.
+fn port_obstacles<'a>(state: &'a ClusterState, service: &'a Service) -> BTreeMap<Port<'a>, String> {
+    const ADVICE: &str =
+        "choose another port, or set an address pool for Services with --load-balancer-addresses";
+
+    let mut obstacles = BTreeMap::new();
+    for (port, node) in ingress_ports(state, service) {
+        let why = format!(
+            "of the nodes' addresses belongs to the built-in ingress on node {node}: {INGRESS_ADVICE}"
+        );
+        obstacles.insert(port, why);
+    }
+    for (port, holder) in taken_ports(state, service) {
+        // The holder may only be waiting for the ingress's port too.
+        let (namespace, name) = key(&holder.metadata);
+        obstacles.entry(port).or_insert_with(|| {
+            format!("of the nodes' addresses belongs to Service {namespace}/{name}: {ADVICE}")
+        });
+    }
+    for port in ports(service).filter(|port| RESERVED_PORTS.contains(port)) {
+        let why = format!("is reserved on the nodes' addresses: {ADVICE}");
+        obstacles.insert(port, why);
+    }
+    obstacles
 }
 
 /// The addresses of all nodes that forward traffic to the Service.
 fn from_nodes(state: &ClusterState, service: &Service) -> Allocation {
-    let taken = taken_ports(state, service);
-    if let Some(obstacle) = ports(service).find_map(|port| port_obstacle(&taken, port)) {
+    let obstacles = port_obstacles(state, service);
+    if let Some(((protocol, number), why)) = obstacles.first_key_value() {
         // It keeps what it has, so that its owner can undo a change.
         let kept = claims(service)
-            .filter(|&(port, claim)| {
-                claim <= Claim::Presumed && port_obstacle(&taken, port).is_none()
-            })
+            .filter(|(port, claim)| *claim <= Claim::Presumed && !obstacles.contains_key(port))
             .map(|(port, _)| port);
         return Allocation {
             held_ports: Some(held_ports::format(kept)),
-            ..allocation_failed(format!(
-                "{obstacle}: choose another port, or set an address pool for Services with --load-balancer-addresses"
-            ))
+            ..allocation_failed(format!("port {number}/{protocol} {why}"))
         };
     }
 
@@ -287,31 +341,11 @@ fn from_nodes(state: &ClusterState, service: &Service) -> Allocation {
     let addresses: BTreeSet<IpAddr> = addresses
         .filter(|address| families.contains(&address.is_ipv6()))
         .collect();
-    let addresses: Vec<IpAddr> = addresses.into_iter().collect();
-    let is_new = allocated_addresses(Some(service)) != addresses;
     Allocation {
-        failure: ingress_conflict(state, service).filter(|_| is_new),
-        addresses,
+        addresses: addresses.into_iter().collect(),
         held_ports: Some(held_ports::format(ports(service))),
-        needs_announcer: false,
+        ..Allocation::default()
     }
-}
-
-/// The Service takes the ports of the nodes' own ingress.
-fn ingress_conflict(state: &ClusterState, service: &Service) -> Option<(&'static str, String)> {
-    let (_, port) = ports(service).find(|port| INGRESS_PORTS.contains(port))?;
-    let node = state.nodes.iter().find(|node| {
-        let annotations = node.metadata.annotations.as_ref();
-        annotations.is_some_and(|all| all.get(RUNS_INGRESS).is_some_and(|runs| runs == "true"))
-    })?;
-    let name = node.metadata.name.as_deref().unwrap_or_default();
-    Some((
-        "IngressReplaced",
-        format!(
-            "port {port}/TCP of the nodes now leads to this Service, and no longer to the ingress that {name} runs: set an address \
-             pool with --load-balancer-addresses, or start the nodes without --ingress"
-        ),
-    ))
 }
 
 pub fn ports(service: &Service) -> impl Iterator<Item = Port<'_>> {

@@ -5,8 +5,8 @@
 //! which nodes know what to announce.
 //!
 //! Invariants: an address belongs to one Service, or to several that agree to share it; if two got it at once, the older one keeps it.
-//! A port of the nodes' addresses stays with the Service that has it in [`HELD_PORTS`]. The announcing node
-//! stays the same while it is able, so that connections survive. Services with a `loadBalancerClass` are left to other
+//! A port of the nodes' addresses stays with the Service that has it in [`HELD_PORTS`], or with the built-in ingress.
+//! The announcing node stays the same while it is able, so that connections survive. Services with a `loadBalancerClass` are left to other
 //! controllers, and all Services if the pool is `none`.
 //! When another load balancer writes a Service's address, this one gives way and stores that in [`OTHER_LOAD_BALANCER`].
 
@@ -26,7 +26,7 @@ use coracle_client::recorder;
 use coracle_records::annotations::{
     ANNOUNCED_BY, API_ADDRESS_CLASS, OTHER_LOAD_BALANCER, STANDBYS,
 };
-use coracle_records::held_ports::{HELD_PORTS, Port};
+use coracle_records::held_ports::{HELD_PORTS, IngressPorts, Port};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use serde_json::{Value, json};
@@ -206,7 +206,7 @@ fn port_claim(service: Option<&Service>) -> Option<(Vec<Port<'_>>, Option<&str>)
     Some((wanted, annotation(service, HELD_PORTS)))
 }
 
-/// Whether a change of a node may affect its addresses or its eligibility as announcer.
+/// Whether a change of a node may affect its addresses, its ports or its eligibility as announcer.
 fn has_changed(diff: &Diff<Node>) -> bool {
     let relevant = |node: &Option<std::sync::Arc<Node>>| {
         node.as_ref().map(|node| {
@@ -215,6 +215,7 @@ fn has_changed(diff: &Diff<Node>) -> bool {
                 announcer::is_ready(node),
                 announcer::api_address(node).cloned(),
                 addresses::node_addresses(node),
+                IngressPorts::of_node(node),
             )
         })
     };

@@ -4,7 +4,7 @@ use crate::action::Action;
 use crate::cluster_state::ClusterState;
 use crate::runner::Controller;
 use coracle_records::annotations::{ANNOUNCED_BY, STANDBYS};
-use coracle_records::held_ports::HELD_PORTS;
+use coracle_records::held_ports::{HELD_PORTS, INGRESS_LISTENERS};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -222,17 +222,56 @@ fn without_a_pool_services_use_node_addresses() {
         "{message}"
     );
 
-    let mut with_ingress = with_nodes(vec![service("s", 5, &json!({}))]);
-    with_ingress[0]["metadata"]["annotations"] = json!({"coracle.dev/ingress": "false"});
-    assert_eq!(allocated(&with_ingress).2, "");
-    with_ingress[0]["metadata"]["annotations"] = json!({"coracle.dev/ingress": "true"});
-    let (addresses, _, message) = allocated(&with_ingress);
-    assert_eq!(addresses.unwrap().len(), 2);
-    assert!(message.contains("the ingress that a runs"), "{message}");
-
     let ssh = service("s", 5, &json!({"spec": {"ports": [{"port": 22}]}}));
     let (_, _, message) = allocated(&with_nodes(vec![ssh]));
     assert!(message.contains("is reserved"), "{message}");
+}
+
+#[test]
+fn the_ingress_keeps_its_ports_from_newcomers() {
+    let holding = |ports: &str| json!({"metadata": {"annotations": {HELD_PORTS: ports}}});
+    let runs = json!({"coracle.dev/ingress": "true"});
+    let elsewhere =
+        json!({"coracle.dev/ingress": "true", INGRESS_LISTENERS: "[::]:8080,[::]:8443"});
+    for (case, annotations, own, waits) in [
+        ("new", &runs, json!({}), true),
+        ("added", &runs, holding("81/TCP"), true),
+        ("its pool is gone", &runs, with("10.9.0.1"), true),
+        ("held", &runs, holding("80/TCP"), false),
+        (
+            "held since an earlier version",
+            &runs,
+            with("10.0.0.1"),
+            false,
+        ),
+        ("other ports", &elsewhere, json!({}), false),
+        (
+            "off",
+            &json!({"coracle.dev/ingress": "false"}),
+            json!({}),
+            false,
+        ),
+    ] {
+        let mut server = node("a", "10.0.0.1", "True");
+        server["metadata"]["annotations"] = annotations.clone();
+        let (addresses, _, message) = allocated(&[server, service("s", 5, &own)]);
+        assert_eq!(
+            message.contains("built-in ingress on node a"),
+            waits,
+            "{case}"
+        );
+        assert!(!waits || addresses.unwrap_or_default().is_empty(), "{case}");
+    }
+
+    let mut server = node("a", "10.0.0.1", "True");
+    server["metadata"]["annotations"] = runs;
+    for (addresses, expected) in [
+        ("10.0.0.1", None),
+        ("10.0.0.1-10.0.0.2", Some(vec!["10.0.0.2".to_owned()])),
+    ] {
+        let objects = [server.clone(), pool(addresses), service("s", 5, &json!({}))];
+        assert_eq!(allocated(&objects).0, expected);
+    }
 }
 
 #[test]

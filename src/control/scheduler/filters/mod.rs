@@ -182,7 +182,7 @@ impl<'a> NodeFilter<'a> {
             return Err(Rejection::NodeAffinity);
         }
         let conflicts = |port| state.ports.iter().any(|p| p.conflicts(port));
-        if pod.ports.iter().any(conflicts) {
+        if pod.ports.iter().any(conflicts) || node.has_ingress_conflict(pod) {
             return Err(Rejection::Ports);
         }
         if !pod.requests.fits(&node.allocatable, &state.used) {

@@ -121,6 +121,20 @@ fn host_ports_conflict() {
     assert_eq!(found("10.0.0.2"), ["", ""]);
 }
 
+#[test]
+fn the_ingress_keeps_its_host_ports() {
+    let server = json!({"metadata": {"annotations": {"coracle.dev/ingress": "true"}}});
+    for (port, host_network, expected) in [(443, false, PORTS), (443, true, ""), (81, false, "")] {
+        let nodes = vec![node("n1", &server), node("n2", &json!({}))];
+        let spec = json!({"spec": {"hostNetwork": host_network,
+            "containers": [{"name": "c", "ports": [{"containerPort": port, "hostPort": port}]}]}});
+        assert_eq!(
+            rejections(nodes, Vec::new(), pod("a", &spec)),
+            [expected, ""]
+        );
+    }
+}
+
 fn zones() -> Vec<Node> {
     vec![
         zoned("a1", "a"),

@@ -91,6 +91,7 @@ fn could_run(node: &NodeInfo, pod: &PodInfo) -> bool {
     !taints::is_cordoned(pod, node)
         && taints::untolerated(pod, node).is_none()
         && matches_node_affinity(pod, node)
+        && !node.has_ingress_conflict(pod)
         && pod.requests.fits(&node.allocatable, &Default::default())
 }
 

@@ -121,15 +121,13 @@ fn parse(entry: &Setting, group: &Group) -> Option<Port> {
         return None;
     };
 
-    match (address, protocol.as_str(), published) {
-        (Some(address), _, None) => entry.refuse(format!("a port on {address} needs a number; write ADDRESS:{target}:{target}")),
-        (Some(_), ..) if group.replicas > 1 => entry.refuse("replicas cannot share a port on one address; remove the address"),
-        (None, "TCP", Some(port @ (80 | 443))) => entry.warn(format!(
-            "unless the load balancer has an address pool, this takes port {port} from the built-in ingress"
+    match (address, published) {
+        (Some(address), None) => entry.refuse(format!(
+            "a port on {address} needs a number; write ADDRESS:{target}:{target}"
         )),
-        (None, "TCP", Some(port @ (22 | 6443 | 10250))) | (None, "UDP", Some(port @ 7443)) => entry.warn(format!(
-            "the nodes use port {port} themselves; publish another, or give the load balancer an address pool"
-        )),
+        (Some(_), _) if group.replicas > 1 => {
+            entry.refuse("replicas cannot share a port on one address; remove the address")
+        }
         _ => {}
     }
     Some(Port {
@@ -204,13 +202,11 @@ pub fn set_host_ports(context: &Context, group: &Group, ports: &[Port], containe
         };
         // Server-side apply identifies a container's ports by number and protocol.
         if targets.contains(&(port.target, &port.protocol)) {
-            let list = group.owner.get("ports");
-            match port.address {
-                Some(_) => list.refuse(format!(
+            if port.address.is_some() {
+                group.owner.get("ports").refuse(format!(
                     "port {} can be published on one address or on all; keep one entry",
                     port.target
-                )),
-                None => list.warn(format!("port {published} is not served on localhost")),
+                ));
             }
             continue;
         }

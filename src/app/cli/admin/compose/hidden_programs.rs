@@ -1,7 +1,7 @@
-//! Refuses a new published port that would hide a program of a host.
+//! Refuses a new published port that is taken: by the built-in ingress, by another Service, or by a program of a host.
 
 use super::containers::Workload;
-use super::deployed::{Deployed, SERVICES, annotation, name_of};
+use super::deployed::{SERVICES, annotation, name_of};
 use super::nodes::{self, if_allowed};
 use super::plan::Plan;
 use anyhow::bail;
@@ -10,7 +10,7 @@ use coracle_network::port_checks::host_listeners::HostListener;
 use coracle_object::address_pool::{POOL, POOL_KEY};
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, boolean, integer, list, text};
-use coracle_records::compose_state::RECORD;
+use coracle_records::held_ports::{self, HELD_PORTS, IngressPorts, RESERVED_PORTS};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -71,13 +71,70 @@ fn published<'a>(
     all
 }
 
-/// After `down`, nobody knows which ports the project had.
-pub fn may_refuse(deployed: &Deployed, live: &[Workload]) -> bool {
-    let record = deployed
-        .namespace
-        .as_ref()
-        .and_then(|namespace| annotation(namespace, RECORD));
-    record.is_none() || !live.is_empty()
+/// Why a port is not free on the nodes' addresses. `services` are those of other namespaces.
+fn holder<'a>(
+    new: &Published,
+    mut nodes: impl Iterator<Item = &'a Value>,
+    services: &[Value],
+) -> Option<String> {
+    const POOL_ADVICE: &str = "set an address pool with --load-balancer-addresses";
+
+    let protocol = new.protocol.to_uppercase();
+    let port = (protocol.as_str(), i32::try_from(new.port).ok()?);
+    if new.address.is_none() && RESERVED_PORTS.contains(&port) {
+        return Some(format!(
+            "the nodes themselves: publish another port, or {POOL_ADVICE}"
+        ));
+    }
+
+    let has_ingress = |node: &&Value| {
+        let held = IngressPorts::of_json(node);
+        match new.address {
+            Some(address) => held.holds(port, address),
+            None => nodes::addresses(node).any(|own| !own.is_loopback() && held.holds(port, own)),
+        }
+    };
+    if let Some(node) = nodes.find(has_ingress) {
+        return Some(format!(
+            "the built-in ingress on node {}: publish another port, or {POOL_ADVICE}. If the project's own proxy is to \
+             have the port, start the server without --ingress",
+            name_of(node)
+        ));
+    }
+
+    let holds = |service: &&Value| {
+        text(service, "/spec/loadBalancerClass").is_empty()
+            && annotation(service, HELD_PORTS)
+                .is_some_and(|record| held_ports::parse(record).contains(&port))
+    };
+    let service = services
+        .iter()
+        .find(holds)
+        .filter(|_| new.address.is_none())?;
+    Some(format!(
+        "Service {}/{}: publish another port, or {POOL_ADVICE}",
+        text(service, "/metadata/namespace"),
+        name_of(service)
+    ))
+}
+
+async fn check_holders(plan: &Plan, new: &BTreeSet<Published>) -> Result<(), anyhow::Error> {
+    let session = &plan.deployed.session;
+    // For a user who may not see them, the leader lets the Service wait, and `up` fails then.
+    let listed = if_allowed(fetch(&session.client, "/api/v1/services", &[]).await)?;
+    let mut services = list(&listed.unwrap_or_default(), "/items").to_vec();
+    services.retain(|service| text(service, "/metadata/namespace") != session.namespace);
+
+    for published in new {
+        let nodes = plan.nodes.iter().flatten().filter(|node| {
+            published.address.is_none() || plan.node().is_none_or(|own| own == name_of(node))
+        });
+        if let Some(holder) = holder(published, nodes, &services) {
+            let Published { protocol, port, .. } = published;
+            bail!("port {port}/{protocol} is already in use by {holder}");
+        }
+    }
+    Ok(())
 }
 
 /// `objects` and `wanted` are those that `up` applies.
@@ -99,7 +156,7 @@ pub async fn check(
                 .iter()
                 .any(|new| new.name() == old.name() && !uses_host_network(new))
     };
-    if new.is_empty() || live.iter().any(leaves_host_network) {
+    if new.is_empty() {
         return Ok(());
     }
 
@@ -115,6 +172,15 @@ pub async fn check(
         new.retain(|port| port.address.is_some());
     }
 
+    check_holders(plan, &new).await?;
+    if live.iter().any(leaves_host_network) {
+        return Ok(());
+    }
+    check_programs(plan, &new).await
+}
+
+async fn check_programs(plan: &Plan, new: &BTreeSet<Published>) -> Result<(), anyhow::Error> {
+    let client = &plan.deployed.session.client;
     for node in plan
         .nodes
         .iter()
@@ -158,6 +224,36 @@ pub async fn check(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_taken_port_names_its_holder() {
+        let node = serde_json::json!({"metadata": {"name": "pi", "annotations": {"coracle.dev/ingress": "true"}},
+            "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
+        let services = [
+            serde_json::json!({"metadata": {"namespace": "a", "name": "b", "annotations": {HELD_PORTS: "81/TCP"}}}),
+        ];
+        for (port, address, expected) in [
+            (80, None, Some("the built-in ingress on node pi")),
+            (
+                443,
+                Some("192.0.2.1"),
+                Some("the built-in ingress on node pi"),
+            ),
+            (80, Some("127.0.0.1"), None),
+            (81, None, Some("Service a/b")),
+            (6443, None, Some("the nodes themselves")),
+            (82, None, None),
+        ] {
+            let new = Published {
+                protocol: "tcp".to_owned(),
+                port,
+                address: address.map(|address| address.parse().unwrap()),
+            };
+            let found = holder(&new, [&node].into_iter(), &services);
+            let named = found.as_deref().and_then(|text| text.split(':').next());
+            assert_eq!(named, expected, "{new:?}");
+        }
+    }
 
     #[test]
     fn only_a_program_on_the_same_address_is_hidden() {
