@@ -26,6 +26,8 @@ make_certificate '*.raw.test'
   external_service raw 8005 http
   for class in nginx traefik; do kubectl create ingress "$class" --annotation "kubernetes.io/ingress.class=$class" --rule "$class.raw.test/*=raw:80"; done
   external_service sticky 8004 http
+  # Like Traefik's --serverstransport.insecureskipverify below.
+  eventually 60 kubectl annotate ingressclass coracle nginx.ingress.kubernetes.io/proxy-ssl-verify=off
   kubectl annotate service sticky traefik.ingress.kubernetes.io/service.{serversscheme=https,sticky.cookie=true,sticky.cookie.name=pod}
   kubectl create secret tls tls --cert "$work/tls.crt" --key "$work/tls.key"
   kubectl create secret generic file --from-literal "auth=$(for hash in m B s 5; do htpasswd "-nb$hash" "$hash" word; done)"

@@ -257,10 +257,6 @@ fn settings_without_effect_get_a_warning() {
     for object in [
         &service("", "loadBalancerIP: 192.0.2.1"),
         &service("metallb.io/loadBalancerIPs: 192.0.2.1", ""),
-        &service(
-            "service.beta.kubernetes.io/load-balancer-source-ranges: 192.0.2.0/24",
-            "",
-        ),
         "kind: Node, metadata: {name: a, labels: {svccontroller.k3s.cattle.io/enablelb: 'true'}}",
         "kind: Pod, metadata: {name: a, annotations: {k8s.v1.cni.cncf.io/networks: lan}}, spec: {containers: [{name: a, image: a}]}",
     ] {
@@ -333,7 +329,7 @@ fn objects_of_version_0_2_keep_its_behaviour() {
     for line in [
         format!("expose pod host --port={port}"),
         "create secret generic users --from-literal=auth=me:{PLAIN}word".to_owned(),
-        format!("annotate ingressclass coracle {nginx}/allowlist-source-range=192.0.2.1"),
+        format!("annotate ingressclass coracle {nginx}/allowlist-source-range=127.0.0.1"),
         format!("create ingress host --rule={HOST}/*=host:{port}"),
         format!(
             "annotate ingress host {nginx}/auth-type=basic {nginx}/auth-secret=users {nginx}/satisfy=any"
@@ -354,4 +350,13 @@ fn objects_of_version_0_2_keep_its_behaviour() {
         .join("upgraded-from-0.2")
         .exists()));
     kubectl(&node, "get ingress host -o yaml").must_say("coracle.dev/keep-source-address");
+
+    // The Ingress's password does not pass the class's allow list.
+    let others = format!("{nginx}/allowlist-source-range=192.0.2.1");
+    kubectl(
+        &node,
+        &format!("annotate --overwrite ingressclass coracle {others}"),
+    )
+    .must();
+    assert!(eventually(|| seen(visit()).contains("403")));
 }

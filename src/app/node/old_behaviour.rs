@@ -5,12 +5,12 @@
 use coracle_alerts::Settings;
 use coracle_client::back_off::BackOff;
 use coracle_client::{Client, ClientError, ListParams, PatchType};
-use coracle_ingress_rules::annotations::{KEEPS_SOURCE, SATISFY_COVERS_CLASS, protections};
-use coracle_ingress_rules::classes::{CONTROLLER, is_ours};
+use coracle_ingress_rules::annotations::KEEPS_SOURCE;
+use coracle_ingress_rules::classes::is_ours;
 use coracle_object::json_fields::{Fields, list, text};
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, Secret};
-use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use k8s_openapi::api::networking::v1::Ingress;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -78,23 +78,16 @@ async fn mark_all(client: &Client) -> Result<(), ClientError> {
     let (classes, ingresses) = (fetch("ingressclasses").await?, fetch("ingresses").await?);
     let classes = list(&classes, "/items");
 
-    for class in classes {
-        if text(class, "/spec/controller") == CONTROLLER && !protections(class).is_empty() {
-            annotate::<IngressClass>(client, class, SATISFY_COVERS_CLASS).await?;
-        }
-    }
     for ingress in list(&ingresses, "/items") {
         if is_ours(ingress, classes.iter()) {
-            annotate::<Ingress>(client, ingress, KEEPS_SOURCE).await?;
+            keep_source(client, ingress).await?;
         }
     }
     store_alert_defaults(client).await
 }
 
-async fn annotate<K>(client: &Client, object: &Value, key: &str) -> Result<(), ClientError>
-where
-    K: k8s_openapi::Resource + serde::de::DeserializeOwned,
-{
+async fn keep_source(client: &Client, object: &Value) -> Result<(), ClientError> {
+    let key = KEEPS_SOURCE;
     if !object.field(["metadata", "annotations", key]).is_null() {
         return Ok(());
     }
@@ -102,19 +95,18 @@ where
     let name = text(object, "/metadata/name");
     let patch = json!({"metadata": {"annotations": {key: "true"}}});
 
-    let kind = K::KIND;
     match client
-        .patch::<K>(namespace, name, None, PatchType::Merge, &patch)
+        .patch::<Ingress>(namespace, name, None, PatchType::Merge, &patch)
         .await
     {
         Ok(_) => {
             tracing::warn!(
-                "{kind} {name} keeps the behaviour of 0.2.0 by its new annotation {key}"
+                "Ingress {name} keeps the behaviour of 0.2.0 by its new annotation {key}"
             );
         }
         // One object that a policy refuses must not hold up the others.
         Err(error) if matches!(error.code(), Some(400 | 403 | 404 | 422)) => {
-            tracing::warn!("cannot give {kind} {name} the annotation {key}: {error}");
+            tracing::warn!("cannot give Ingress {name} the annotation {key}: {error}");
         }
         Err(error) => return Err(error),
     }

@@ -65,6 +65,8 @@ pub enum BackendTls {
     Annotations {
         /// `None`: they do not say.
         verifies: Option<bool>,
+        /// As Traefik does, unless a ServersTransport says otherwise.
+        verifies_by_default: bool,
         /// In the backend's namespace. It has the authorities, and may have a client certificate.
         secret: Option<Box<str>>,
         server_name: Option<Box<str>>,

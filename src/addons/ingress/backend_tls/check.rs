@@ -26,17 +26,17 @@ impl SettingsCheck {
             return None;
         }
 
-        let fault = match self.forwarder.tls_settings.get(backend, source).await {
-            Ok(settings) => {
-                BackendTlsFault::TransportIgnored(settings.ignored_transport.as_deref()?.to_owned())
-            }
-            Err(error) => BackendTlsFault::Unusable(error.to_string()),
-        };
+        let error = self
+            .forwarder
+            .tls_settings
+            .get(backend, source)
+            .await
+            .err()?;
         Some(Observation::BackendTls {
             namespace: backend.namespace.to_string(),
             ingress: route.owner.to_string(),
             service: backend.service.to_string(),
-            fault,
+            fault: BackendTlsFault::Unusable(error.to_string()),
         })
     }
 }

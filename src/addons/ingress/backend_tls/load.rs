@@ -13,8 +13,6 @@ use rustls::pki_types::CertificateDer;
 use serde_json::Value;
 
 const TRANSPORTS: &str = "/apis/traefik.io/v1alpha1/serverstransports";
-const TRANSPORT_DEFINITION: &str =
-    "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/serverstransports.traefik.io";
 
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
@@ -43,20 +41,17 @@ pub async fn settings(
     source: &BackendTls,
 ) -> Result<Settings, SettingsError> {
     match source {
-        BackendTls::Transport(reference) => match find_transport(client, reference).await? {
-            Some(transport) => of_transport(client, namespace, &transport).await,
-            None => Ok(Settings {
-                ignored_transport: Some(reference.clone()),
-                ..Settings::default()
-            }),
-        },
+        BackendTls::Transport(reference) => {
+            of_transport(client, namespace, &find_transport(client, reference).await?).await
+        }
         BackendTls::Annotations {
             verifies,
+            verifies_by_default,
             secret,
             server_name,
         } => {
             let mut settings = Settings {
-                verifies: *verifies == Some(true),
+                verifies: verifies.unwrap_or(*verifies_by_default),
                 server_name: server_name.clone(),
                 ..Settings::default()
             };
@@ -75,18 +70,10 @@ pub async fn settings(
 }
 
 /// The reference does not show where its namespace ends, so this compares it with all transports.
-/// `None`: the cluster does not define their kind, so no object can ask for a verification.
-async fn find_transport(client: &Client, reference: &str) -> Result<Option<Value>, SettingsError> {
+async fn find_transport(client: &Client, reference: &str) -> Result<Value, SettingsError> {
     let all = match client.send_value(Method::GET, TRANSPORTS, None).await {
-        // A kind that is defined may not be served yet.
-        Err(error) if error.is_not_found() => match client
-            .send_value(Method::GET, TRANSPORT_DEFINITION, None)
-            .await
-        {
-            Ok(_) => Value::Null,
-            Err(error) if error.is_not_found() => return Ok(None),
-            Err(error) => return Err(error.into()),
-        },
+        // The cluster lacks Traefik's definition of the kind.
+        Err(error) if error.is_not_found() => Value::Null,
         listed => listed?,
     };
 
@@ -97,7 +84,7 @@ async fn find_transport(client: &Client, reference: &str) -> Result<Option<Value
         own == reference || own.replace('.', "-") == reference
     });
     match (matching.next(), matching.next()) {
-        (Some(transport), None) => Ok(Some(transport.clone())),
+        (Some(transport), None) => Ok(transport.clone()),
         (None, _) => Err(SettingsError::NoTransport(reference.to_owned())),
         _ => Err(SettingsError::AmbiguousTransport(reference.to_owned())),
     }

@@ -35,8 +35,6 @@ pub struct Settings {
     authorities: Vec<CertificateDer<'static>>,
     certificate: Option<ClientCertificate>,
     pub server_name: Option<Box<str>>,
-    /// The Service names it in a cluster without the kind ServersTransport.
-    ignored_transport: Option<Box<str>>,
 }
 
 #[derive(Debug)]

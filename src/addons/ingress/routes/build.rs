@@ -2,7 +2,7 @@
 
 use super::{Entry, Host, Routes};
 use coracle_ingress_rules::annotations::ServiceOptions;
-use coracle_ingress_rules::route::{HttpsRedirect, PathMatch, Route, RouteSet};
+use coracle_ingress_rules::route::{HttpsRedirect, PathMatch, Policy, Route, RouteSet};
 use coracle_ingress_rules::upstream::{BackendTls, UpstreamOptions};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,7 +131,7 @@ impl<'a> HostRules<'a> {
         let has_both_listeners = listeners.any(|listener| Some(listener) != first_listener);
 
         let entry = |route: &Arc<Route>| {
-            let mut entry = Entry::new(route);
+            let mut entry = Entry::new(&close_if_refused(route, services));
             entry.only_on = route.policy.listener.filter(|_| has_both_listeners);
             entry.upstream = with_service_options(route, services).map(Box::new);
             entry.sends_hsts = route.policy.sends_hsts && self.has_tls;
@@ -145,6 +145,7 @@ impl<'a> HostRules<'a> {
                 .find(|canary| {
                     canary.backend.namespace == route.backend.namespace
                         && route.policy.accepts_canary(&canary.policy)
+                        && !is_refused(canary, services)
                 })
                 .map(|canary| Box::new(Entry::new(canary)));
             entry
@@ -153,11 +154,29 @@ impl<'a> HostRules<'a> {
     }
 }
 
+fn options_of<'a>(route: &Route, services: &'a ServiceSettings) -> Option<&'a ServiceOptions> {
+    let backend = &route.backend;
+    services.get(&(backend.namespace.to_string(), backend.service.to_string()))
+}
+
+/// Whether the route's Service asks for a protection that cannot be given.
+fn is_refused(route: &Route, services: &ServiceSettings) -> bool {
+    options_of(route, services).is_some_and(|options| options.refusal.is_some())
+}
+
+fn close_if_refused(route: &Arc<Route>, services: &ServiceSettings) -> Arc<Route> {
+    let mut route = route.clone();
+    if is_refused(&route, services) {
+        Arc::make_mut(&mut route).policy = Arc::new(Policy {
+            is_closed: true,
+            ..Policy::default()
+        });
+    }
+    route
+}
+
 fn with_service_options(route: &Route, services: &ServiceSettings) -> Option<UpstreamOptions> {
-    let service = services.get(&(
-        route.backend.namespace.to_string(),
-        route.backend.service.to_string(),
-    ))?;
+    let service = options_of(route, services)?;
     let own = route.upstream.clone();
     let decides_itself = matches!(
         own.tls.as_deref(),

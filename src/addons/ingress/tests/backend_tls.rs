@@ -94,7 +94,17 @@ async fn start() -> Ingress {
 
 /// `settings` are annotations without `proxy-ssl-`, separated by spaces. Also returns the report before the request.
 async fn answer(ingress: &Ingress, settings: &str, transport: Option<&str>) -> String {
+    answer_in_class(ingress, "coracle", settings, transport).await
+}
+
+async fn answer_in_class(
+    ingress: &Ingress,
+    class: &str,
+    settings: &str,
+    transport: Option<&str>,
+) -> String {
     let mut object = ingress_object(&[("backend-protocol", "HTTPS")]);
+    object["spec"]["ingressClassName"] = class.into();
     for setting in settings.split_whitespace() {
         object = annotated(object, &[&format!("proxy-ssl-{setting}")]);
     }
@@ -156,9 +166,6 @@ async fn backends_are_verified_as_the_annotations_ask() {
 #[rustfmt::skip]
 async fn backends_are_verified_as_their_transport_asks() {
     let ingress = start().await;
-    assert_has(&answer(&ingress, "", Some("a@file")).await, "204 No|TransportIgnored");
-    ingress.api.0.lock()["serverstransports.traefik.io"] = json!({});
-    skip(4).await;
     assert_has(&answer(&ingress, "", Some("a@file")).await, "502 Bad|a@file does not exist");
     assert_has(&answer(&ingress, "verify=off", Some("a@file")).await, "204 No|[]");
 
@@ -177,4 +184,38 @@ async fn backends_are_verified_as_their_transport_asks() {
         skip(4).await;
         assert_has(&answer(&ingress, "", Some(&format!("{namespace}-tls@kubernetescrd"))).await, expected);
     }
+}
+
+#[tokio::test]
+async fn the_class_traefik_verifies_by_default() {
+    let ingress = start().await;
+    for (settings, expected) in [
+        ("", "502 Bad|handshake"),
+        ("verify=off", "204 No"),
+        ("secret=right name=inner.test", "204 No"),
+        ("secret=wrong name=inner.test", "502 Bad|handshake"),
+    ] {
+        assert_has(
+            &answer_in_class(&ingress, "traefik", settings, None).await,
+            expected,
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_service_with_an_unknown_protection_is_closed() {
+    let ingress = start().await;
+    let service = json!({"metadata": {"annotations": {"haproxy.org/allow-list": "192.0.2.1"}}});
+    let services = [(
+        ("n".to_owned(), "web".to_owned()),
+        ServiceOptions::of(&service),
+    )]
+    .into();
+    let routes = translate(&ingress_object(&[]), &Value::Null).routes;
+    ingress
+        .routes
+        .send_replace(Arc::new(Routes::new([&routes], &services)));
+
+    let (status, _) = ask(&ingress, request("/").body(Body::empty()).unwrap()).await;
+    assert_eq!(status, 403);
 }

@@ -114,8 +114,6 @@ pub struct FailedTrial {
 pub enum BackendTlsFault {
     /// Clients get 502 with this error.
     Unusable(String),
-    /// The Service names this ServersTransport in a cluster without that kind. Any certificate is accepted.
-    TransportIgnored(String),
 }
 
 /// An admission or conversion webhook that the API server cannot use.

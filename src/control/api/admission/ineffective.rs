@@ -19,10 +19,6 @@ const OTHER_BALANCER: &str = "it is for another load balancer; use spec.loadBala
 const NO_CNI: &str = "Coracle runs no CNI plugins";
 
 const OF_BALANCERS: Table = &[
-    (
-        "service.beta.kubernetes.io/load-balancer-source-ranges",
-        "every client is let in; use spec.loadBalancerSourceRanges",
-    ),
     ("metallb.io/address-pool", ONE_POOL),
     ("metallb.universe.tf/address-pool", ONE_POOL),
     ("kube-vip.io/loadbalancerIPs", OTHER_BALANCER),
@@ -163,7 +159,11 @@ fn of_ingress(store: &Store, ingress: &Value) -> ApiResult<Vec<String>> {
 
 /// Traefik and HAProxy also read annotations of Services.
 fn of_backend(store: &Store, service: &Value) -> ApiResult<Vec<String>> {
-    let warnings = ServiceOptions::of(service).warnings;
+    let options = ServiceOptions::of(service);
+    let closed = options
+        .refusal
+        .map(|why| format!("the built-in ingress does not serve this Service, because {why}"));
+    let warnings: Vec<String> = closed.into_iter().chain(options.warnings).collect();
     // An Ingress without a class is ours if our class is the default.
     if warnings.is_empty() || built_in_class(store, &Value::Null)?.is_none() {
         return Ok(Vec::new());

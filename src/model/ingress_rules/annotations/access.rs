@@ -65,8 +65,7 @@ fn alternatives(reader: &mut Reader, class: &Value) -> Alternatives {
         return Alternatives::default();
     }
 
-    let covers_inherited =
-        says_any(&mut Reader::new(class)) || super::is_set(class, super::SATISFY_COVERS_CLASS);
+    let covers_inherited = says_any(&mut Reader::new(class));
     let mut covers = |name: &str| {
         let (is_covered, owner) = match reader.is_inherited(name) {
             None => return false,

@@ -36,32 +36,34 @@ pub fn upstream(reader: &mut Reader, dialect: Dialect) -> UpstreamOptions {
 }
 
 /// # Annotations: Backends
-/// - `proxy-ssl-verify`: `on` verifies the certificate of a backend that speaks TLS
+/// - `proxy-ssl-verify`: `on` verifies the certificate of a backend that speaks TLS. It is the default in the class
+///   `traefik`
 /// - `proxy-ssl-secret`: A Secret in the Ingress's own namespace. Its `ca.crt` replaces the server's authorities, and its
 ///   `tls.crt` and `tls.key`, if any, are the ingress's client certificate
 /// - `proxy-ssl-name`: The name to verify, without variables. The default is the external name, or `SERVICE.NAMESPACE.svc`
 /// - `proxy-ssl-server-name`: `on` sends `proxy-ssl-name` in the handshake. A name that is verified is always sent
-pub fn tls(reader: &mut Reader, namespace: &str) -> Option<BackendTls> {
+pub fn tls(reader: &mut Reader, namespace: &str, dialect: Dialect) -> Option<BackendTls> {
+    let verifies_by_default = dialect == Dialect::Traefik;
     let verifies = reader.nginx("proxy-ssl-verify", boolean);
     let secret = reader.secret_name("proxy-ssl-secret", namespace);
     let sends_name = reader.take_or_warn(NGINX, "proxy-ssl-server-name", boolean);
-    let server_name = match (verifies, sends_name) {
-        (Some(true), _) => reader.nginx("proxy-ssl-name", server_name),
+    let server_name = match (verifies.unwrap_or(verifies_by_default), sends_name) {
+        (true, _) => reader.nginx("proxy-ssl-name", server_name),
         (_, Some(true)) => reader.take_or_warn(NGINX, "proxy-ssl-name", server_name),
         _ => None,
     };
 
-    if secret.is_some() && verifies.is_none() {
+    if secret.is_some() && verifies.is_none() && !verifies_by_default {
         reader.warn(format!(
             "the backend's certificate is not verified without {NGINX}proxy-ssl-verify=on"
         ));
     }
-    (verifies.is_some() || secret.is_some() || server_name.is_some()).then(|| {
-        BackendTls::Annotations {
-            verifies,
-            secret: secret.map(Into::into),
-            server_name,
-        }
+    let is_set = verifies.is_some() || secret.is_some() || server_name.is_some();
+    (is_set || verifies_by_default).then(|| BackendTls::Annotations {
+        verifies,
+        verifies_by_default,
+        secret: secret.map(Into::into),
+        server_name,
     })
 }
 
@@ -126,12 +128,14 @@ fn same_site(value: &str) -> Parsed<&'static str> {
         .ok_or(Expected("Strict, Lax or None"))
 }
 
-/// Traefik's annotations on a Service. They override the settings of its routes. Invalid ones only cause warnings.
+/// Traefik's annotations on a Service. They override the settings of its routes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ServiceOptions {
     pub protocol: Option<BackendProtocol>,
     pub sticky: Option<StickyCookie>,
     pub transport: Option<Box<str>>,
+    /// Why the routes to the Service are closed.
+    pub refusal: Option<String>,
     pub warnings: Vec<String>,
 }
 
@@ -142,17 +146,20 @@ impl ServiceOptions {
     /// - `service.serverstransport`: The backend's certificate is verified as this ServersTransport says, unless the
     ///   Ingress has `proxy-ssl-verify`.
     pub fn of(service: &Value) -> ServiceOptions {
-        let mut reader = Reader::new(service);
-        reader.fails_closed = false;
+        let mut reader = Reader::of_service(service);
+        let protocol = reader.traefik("service.serversscheme", protocol);
+        let transport = reader.traefik("service.serverstransport", |name| {
+            Ok(Box::<str>::from(name))
+        });
+        let sticky = service_cookie(&mut reader, text(service, "/metadata/name"));
+
+        let findings = reader.finish(protocol);
         ServiceOptions {
-            protocol: reader.traefik("service.serversscheme", protocol),
-            sticky: service_cookie(&mut reader, text(service, "/metadata/name")),
-            transport: reader
-                .traefik("service.serverstransport", |name| {
-                    Ok(Box::<str>::from(name))
-                })
-                .filter(|name| &**name != "default@internal"),
-            warnings: reader.finish().warnings,
+            protocol,
+            sticky,
+            transport: transport.filter(|name| &**name != "default@internal"),
+            refusal: findings.refusal(),
+            warnings: findings.warnings,
         }
     }
 }

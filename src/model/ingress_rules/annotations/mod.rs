@@ -31,12 +31,6 @@ use std::sync::Arc;
 /// - Section: Names that you set
 pub const SERVE_UNPROTECTED: &str = "coracle.dev/serve-unprotected";
 
-/// With `true`, an Ingress's `satisfy: any` also covers the guards of this class, as in 0.2.0.
-/// - On: IngressClass
-/// - Set by: Administrator; the upgrade from 0.2.0
-/// - Section: Names that you set
-pub const SATISFY_COVERS_CLASS: &str = "coracle.dev/satisfy-covers-class";
-
 /// With `true`, a backend on the server's own network sees the server's LAN address, as in 0.2.0.
 /// - On: Ingress
 /// - Set by: Editor; the upgrade from 0.2.0
@@ -99,6 +93,14 @@ fn replacement_of(key: &str) -> Option<String> {
         "ssl-passthrough" => {
             format!("replace {key} with {NGINX}backend-protocol=HTTPS and force-ssl-redirect=true")
         }
+        _ if unsupported::BACKEND_TLS.contains(&name) => {
+            format!("add {NGINX}backend-protocol=HTTPS to the Ingress, or remove {key}")
+        }
+        _ if name.starts_with("limit-") || name.starts_with("rate-limit") => {
+            format!("replace {key} with {NGINX}limit-rps, limit-rpm or limit-connections")
+        }
+        "rewrites" | "path-rewrite" => format!("replace {key} with {NGINX}rewrite-target"),
+        "hsts" => format!("replace {key} with {NGINX}hsts"),
         "auth-type" | "auth-secret" | "auth-url" | "whitelist-source-range"
             if !key.starts_with(NGINX) =>
         {
@@ -155,12 +157,12 @@ pub fn translate(ingress: &Value, class: &Value) -> Translation {
         Dialect::of(ingress)
     };
     let namespace = text(ingress, "/metadata/namespace");
-    upstream.tls = backends::tls(&mut reader, namespace).map(Box::new);
+    upstream.tls = backends::tls(&mut reader, namespace, upstream.dialect).map(Box::new);
     upstream.keeps_source = is_set(ingress, KEEPS_SOURCE);
     policy.guards = access::guards(&mut reader, namespace, class);
     add_protections(&mut policy, &mut reader, ingress, &hosts, dialect);
 
-    let findings = reader.finish();
+    let findings = reader.finish(upstream.protocol);
     policy.is_closed = findings.refusal().is_some();
     let policy = Arc::new(policy);
 

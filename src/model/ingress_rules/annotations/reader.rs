@@ -1,14 +1,16 @@
 //! Hands out each annotation once, and judges those that nobody has taken.
 
-use super::unsupported::{Meaning, meaning};
+use super::unsupported::{Meaning, is_read_on_services, meaning};
 use super::values::Parsed;
 use super::{Findings, SERVE_UNPROTECTED};
+use crate::upstream::BackendProtocol;
 use coracle_object::json_fields::{Fields, map, text};
 use serde_json::Value;
 use std::fmt::Display;
 
 pub const NGINX: &str = "nginx.ingress.kubernetes.io/";
 pub const TRAEFIK: &str = "traefik.ingress.kubernetes.io/";
+const BACKEND_VERIFICATION: &str = "nginx.ingress.kubernetes.io/proxy-ssl-";
 
 struct Annotation<'a> {
     key: &'a str,
@@ -43,6 +45,20 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Annotations that no controller reads on a Service only cause warnings.
+    pub fn of_service(service: &'a Value) -> Reader<'a> {
+        let mut reader = Reader::new(service);
+        reader.unread.retain(|Annotation { key, value, .. }| {
+            let is_read = is_read_on_services(key);
+            if !is_read && meaning(key, value).is_some_and(|meaning| meaning != Meaning::Off) {
+                let warning = format!("{key} has no effect on a Service");
+                reader.findings.warnings.push(warning);
+            }
+            is_read
+        });
+        reader
+    }
+
     pub fn add_missing(&mut self, defaults: Reader<'a>, is_wanted: impl Fn(&str) -> bool) {
         for default in defaults.unread {
             if is_wanted(default.key) && !self.has("", default.key) {
@@ -54,13 +70,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Drops the possible protections, each with a warning.
+    /// Drops the possible protections against clients, each with a warning.
     pub fn drop_protections(&mut self) {
         self.unread.retain(|Annotation { key, value, .. }| {
             let protects = matches!(
                 meaning(key, value),
-                Some(Meaning::Protection | Meaning::HostProtection)
-            );
+                Some(Meaning::Protection | Meaning::HostProtection | Meaning::BackendTls)
+            ) && !key.starts_with(BACKEND_VERIFICATION);
             if protects {
                 self.findings.warnings.push(format!(
                     "{key} has no effect, because {SERVE_UNPROTECTED} is set"
@@ -145,11 +161,17 @@ impl<'a> Reader<'a> {
         self.findings.warnings.push(warning);
     }
 
-    pub fn finish(self) -> Findings {
+    /// `protocol` is what the annotations have chosen for the backend.
+    pub fn finish(self, protocol: Option<BackendProtocol>) -> Findings {
+        let uses_tls = matches!(
+            protocol,
+            Some(BackendProtocol::Https | BackendProtocol::Grpcs)
+        );
         let mut findings = self.findings;
         for Annotation { key, value, .. } in self.unread {
             match meaning(key, value) {
                 None | Some(Meaning::Off) => {}
+                Some(Meaning::BackendTls) if uses_tls => {}
                 Some(meaning) if meaning == Meaning::Harmless || !self.fails_closed => {
                     findings
                         .warnings

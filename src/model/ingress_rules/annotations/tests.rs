@@ -34,6 +34,9 @@ fn protections_are_obeyed_and_the_rest_is_reported() {
         ("proxy-body-size=0 & proxy-ssl-verify=off", Open, 0),
         ("proxy-ssl-secret=n/authority & proxy-ssl-verify=on & proxy-ssl-name=a.test", Open, 0),
         ("proxy-ssl-secret=authority", Open, 1),
+        ("backend-protocol=HTTPS & ingress.kubernetes.io/protocol=https", Open, 0),
+        ("haproxy.org/server-ssl=false & router.pathmatcher=PathPrefix & nginx.org/hsts=false", Open, 0),
+        ("proxy-ssl-verify=on & coracle.dev/serve-unprotected=true", Open, 0),
         ("proxy-request-buffering=no & enable-access-log=yes", Open, 2),
         ("satisfy=any & allowlist-source-range=0.0.0.0/0 & auth-url=http://a.test", Guarded, 1),
         ("limit-rate=5 & session-cookie-name=a", Open, 2),
@@ -73,6 +76,12 @@ fn a_refusal_names_the_annotation() {
         "denylist-source-range=::ffff:192.0.2.0/120",
         "force-ssl-redirect=yes",
         "limit-rps=many",
+        "haproxy.org/rate-limit-requests=5",
+        "haproxy.org/server-ssl=true",
+        "nginx.org/rewrites=serviceName=web rewrite=/public",
+        "nginx.org/hsts=true",
+        "custom-headers=n/security-headers",
+        "router.pathmatcher=Path",
         "router.entrypoints=internal",
         "proxy-ssl-verify=maybe",
         "proxy-ssl-secret=other/authority",
@@ -174,7 +183,19 @@ fn backends_get_their_options() {
     ));
     assert_eq!(service.protocol, Some(BackendProtocol::Grpc));
     assert_eq!(&*service.sticky.unwrap().name, "pod");
-    assert_eq!(service.warnings.len(), 1);
+    assert_eq!((service.warnings.len(), service.refusal), (1, None));
+}
+
+#[test]
+fn a_protection_on_a_service_closes_its_routes() {
+    for annotations in [
+        "service.serversscheme=htps",
+        "service.middlewares=n-password@kubernetescrd",
+        "haproxy.org/allow-list=192.0.2.1",
+    ] {
+        let refusal = ServiceOptions::of(&object(annotations)).refusal;
+        assert!(refusal.is_some(), "{annotations}");
+    }
 }
 
 proptest::proptest! {

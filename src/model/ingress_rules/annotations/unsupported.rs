@@ -26,12 +26,23 @@ const SWITCHES: &[&str] = &[
     "enable-modsecurity",
     "enable-owasp-core-rules",
     "force-ssl-redirect",
+    "hsts",
     "proxy-ssl-verify",
     "redirect-to-https",
     "router.tls",
     "ssl-passthrough",
     "ssl-redirect",
 ];
+
+/// With these, other controllers encrypt the connection to the backend.
+pub const BACKEND_TLS: &[&str] = &[
+    "backend-protocol",
+    "protocol",
+    "secure-backends",
+    "server-ssl",
+    "ssl-services",
+];
+const PLAIN_PROTOCOLS: &[&str] = &["grpc", "h1", "h2", "h2c", "http"];
 
 const ALLOW_LISTS: &[&str] = &[
     "allow-list",
@@ -53,8 +64,19 @@ pub enum Meaning {
     /// It asks for what happens anyway.
     Off,
     Harmless,
+    /// The backend must not get requests in plain text.
+    BackendTls,
     Protection,
     HostProtection,
+}
+
+/// Whether its controller also obeys the annotation on a Service.
+pub fn is_read_on_services(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    key.starts_with("traefik.ingress.kubernetes.io/service.")
+        || ["haproxy.org/", "haproxy.com/", "haproxy-ingress.github.io/"]
+            .iter()
+            .any(|prefix| key.starts_with(prefix))
 }
 
 /// `None`: it is not for an ingress controller.
@@ -73,12 +95,16 @@ pub fn meaning(key: &str, value: &str) -> Option<Meaning> {
 
     let is_off = value.is_empty()
         || SWITCHES.contains(&name) && is_false
+        || BACKEND_TLS.contains(&name) && (is_false || PLAIN_PROTOCOLS.contains(&value.as_str()))
+        || name == "router.pathmatcher" && value == "pathprefix"
         // As on the Ingresses of cert-manager's challenges.
         || ALLOW_LISTS.contains(&name) && has("0.0.0.0/0")
         // Any other entry point is for HTTPS, or may be on a private port.
         || matches!(name, "router.entrypoints" | "frontend-entry-points") && (has("web") || has("http"));
     Some(if is_off {
         Meaning::Off
+    } else if BACKEND_TLS.contains(&name) {
+        Meaning::BackendTls
     } else if is_harmless(name) {
         Meaning::Harmless
     } else if HOST_WIDE.iter().any(|start| name.starts_with(start)) {

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// Label of Services that another proxy implements. <https://kubernetes.io/docs/reference/labels-annotations-taints/>
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
+/// The older form of `loadBalancerSourceRanges`, which counts without that field.
+const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 /// Default timeout of client IP affinity (upstream's default).
 const AFFINITY_DEFAULT_S: u64 = 10_800;
 /// Each node keeps them, and searches them for each unknown name in the namespace.
@@ -133,14 +135,17 @@ impl Service {
 
 /// JSON form. Invalid fields are ignored, so that one bad object does not hide the others.
 mod raw {
-    use super::{AFFINITY_DEFAULT_S, ALIASES_MAX, Kind, OTHER_PROXY, Port, Protocol};
+    use super::{
+        AFFINITY_DEFAULT_S, ALIASES_MAX, Kind, OTHER_PROXY, Port, Protocol, SOURCE_RANGES,
+    };
     use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS, ingress};
     use coracle_records::compose::ALIASES;
     use coracle_records::compose_network::{NETWORKS, PUBLISHED, WITHOUT_LOOPBACK};
     use coracle_records::held_ports::{self, HELD_PORTS};
+    use ipnet::IpNet;
     use serde::Deserialize;
     use std::collections::BTreeMap;
-    use std::net::IpAddr;
+    use std::net::{IpAddr, Ipv4Addr};
     use std::time::Duration;
 
     #[derive(Deserialize)]
@@ -239,6 +244,18 @@ mod raw {
             .collect()
     }
 
+    /// An invalid range admits nobody, because an empty list would admit everybody.
+    fn source_ranges(field: Option<Vec<String>>, annotation: Option<&String>) -> Box<[IpNet]> {
+        let parse = |text: &str| {
+            let nobody = IpNet::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+            text.trim().parse().unwrap_or(nobody)
+        };
+        match (field.unwrap_or_default().as_slice(), annotation) {
+            ([], Some(list)) if !list.trim().is_empty() => list.split(',').map(parse).collect(),
+            (ranges, _) => ranges.iter().map(String::as_str).map(parse).collect(),
+        }
+    }
+
     /// A port number; 0 is invalid.
     fn number(port: Option<i64>) -> Option<u16> {
         u16::try_from(port?).ok().filter(|port| *port != 0)
@@ -284,7 +301,10 @@ mod raw {
             let affinity = spec.session_affinity.as_deref() == Some("ClientIP");
             let seconds = spec.session_affinity_config.and_then(|c| c.client_ip);
             let seconds = seconds.and_then(|c| c.timeout_seconds?.try_into().ok());
-            let ranges = spec.load_balancer_source_ranges.unwrap_or_default();
+            let ranges = source_ranges(
+                spec.load_balancer_source_ranges,
+                annotations.get(SOURCE_RANGES),
+            );
             let is = |policy: Option<String>| policy.as_deref() == Some("Local");
             // The leader does not correct the annotation in a copy that has another load balancer's class.
             let has_class = spec
@@ -331,10 +351,7 @@ mod raw {
                 is_api_address: spec.load_balancer_class.as_deref() == Some(API_ADDRESS_CLASS),
                 is_ingress,
                 external_ips: addresses(spec.external_ips.iter().flatten()),
-                source_ranges: ranges
-                    .iter()
-                    .filter_map(|text| text.trim().parse().ok())
-                    .collect(),
+                source_ranges: ranges,
                 ports: spec.ports.into_iter().flatten().filter_map(port).collect(),
                 affinity: affinity
                     .then(|| Duration::from_secs(seconds.unwrap_or(AFFINITY_DEFAULT_S))),
@@ -345,6 +362,31 @@ mod raw {
                 has_other_proxy: labels.contains_key(OTHER_PROXY),
                 kind,
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn source_ranges_come_from_the_field_or_the_annotation() {
+        for (field, annotation, expected) in [
+            (
+                json!([]),
+                "192.0.2.0/24, 10.0.0.0/8",
+                "[192.0.2.0/24, 10.0.0.0/8]",
+            ),
+            (json!(["10.0.0.0/8"]), "192.0.2.0/24", "[10.0.0.0/8]"),
+            (json!([]), "the office", "[0.0.0.0/32]"),
+            (json!([]), " ", "[]"),
+        ] {
+            let service = json!({"metadata": {"name": "a", "annotations": {SOURCE_RANGES: annotation}},
+                "spec": {"loadBalancerSourceRanges": field}});
+            let service: Service = serde_json::from_value(service).unwrap();
+            assert_eq!(format!("{:?}", service.source_ranges), expected);
         }
     }
 }

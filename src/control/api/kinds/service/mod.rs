@@ -319,6 +319,14 @@ fn validate_external_access(object: &Value, errors: &mut Errors) {
             addresses::check_cidr,
         );
     }
+    let annotation = "service.beta.kubernetes.io/load-balancer-source-ranges";
+    let ranges = text(object.field(["metadata", "annotations", annotation]), "").trim();
+    if !ranges.is_empty() && list(object, "/spec/loadBalancerSourceRanges").is_empty() {
+        for range in ranges.split(',') {
+            let field = format!("metadata.annotations[{annotation}]");
+            errors.check_rule(field, range.trim(), addresses::check_cidr);
+        }
+    }
     let timeout = "/spec/sessionAffinityConfig/clientIP/timeoutSeconds";
     if let Some(seconds) = object.pointer(timeout) {
         let field = "spec.sessionAffinityConfig.clientIP.timeoutSeconds";

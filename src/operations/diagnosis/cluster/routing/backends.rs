@@ -47,11 +47,10 @@ pub fn problems(
             }
             None => service.and_then(|service| {
                 let known = known.get(&service.name).map_or(&[][..], Vec::as_slice);
-                let mut tls = tls_problem(facts, ingress, backend);
-                tls.take_if(|problem| problem.severity == Severity::Act)
+                closed(ingress, service)
+                    .or_else(|| tls_problem(facts, ingress, backend))
                     .or_else(|| unavailable(facts, ingress, backend, service, known))
                     .or_else(|| failing(facts, ingress, backend, service))
-                    .or(tls)
             }),
         };
         problems.extend(
@@ -167,42 +166,46 @@ fn tls_problem(facts: &Facts, ingress: &Ingress, backend: &Backend) -> Option<Pr
         namespace, name, ..
     } = &ingress.name;
     let service = &backend.service;
-    let fault = facts
-        .observed()
-        .find_map(|(_, observation)| match observation {
-            Observation::BackendTls {
-                namespace: own_namespace,
-                ingress: owner,
-                service: target,
-                fault,
-            } if own_namespace == namespace && owner == name && target == service => Some(fault),
-            _ => None,
-        })?;
+    let BackendTlsFault::Unusable(error) =
+        facts
+            .observed()
+            .find_map(|(_, observation)| match observation {
+                Observation::BackendTls {
+                    namespace: own_namespace,
+                    ingress: owner,
+                    service: target,
+                    fault,
+                } if own_namespace == namespace && owner == name && target == service => {
+                    Some(fault)
+                }
+                _ => None,
+            })?;
 
-    Some(match fault {
-        BackendTlsFault::Unusable(error) => {
-            let cause = Cause::new(format!("Ingress {name} answers 502 for Service {service}"))
-                .because(format!("it cannot set up TLS: {error}"))
-                .mend("create or correct that object");
-            Problem::new(
-                Code::IngressBackendTlsInvalid,
-                Severity::Act,
-                ingress.name.clone(),
-                cause,
-            )
-        }
-        BackendTlsFault::TransportIgnored(transport) => {
-            let cause = Cause::new(format!("Ingress {name} accepts any certificate of Service {service}"))
-                .because(format!("the Service names the ServersTransport {transport}, but the cluster does not have that kind"))
-                .mend("set nginx.ingress.kubernetes.io/proxy-ssl-verify on the Ingress to on or off");
-            Problem::new(
-                Code::IngressBackendUnverified,
-                Severity::Watch,
-                ingress.name.clone(),
-                cause,
-            )
-        }
-    })
+    let cause = Cause::new(format!("Ingress {name} answers 502 for Service {service}"))
+        .because(format!("it cannot set up TLS: {error}"))
+        .mend("create or correct that object");
+    Some(Problem::new(
+        Code::IngressBackendTlsInvalid,
+        Severity::Act,
+        ingress.name.clone(),
+        cause,
+    ))
+}
+
+fn closed(ingress: &Ingress, service: &Service) -> Option<Problem> {
+    let why = service.refusal.as_ref().filter(|_| ingress.is_ours)?;
+    let cause = Cause::new(format!(
+        "Ingress {} does not serve Service {}",
+        ingress.name.name, service.name.name
+    ))
+    .because(format!("the routes to that Service are closed, as {why}"))
+    .mend("correct that annotation of the Service, or replace it with one on the Ingress");
+    Some(Problem::new(
+        Code::IngressClosed,
+        Severity::Act,
+        ingress.name.clone(),
+        cause,
+    ))
 }
 
 fn failing(
@@ -257,7 +260,10 @@ fn failing(
         ingress.name.name, backend.service
     ))
     .because(evidence)
-    .mend("read the application's log, and set the port's appProtocol if it speaks HTTPS or gRPC");
+    .mend(
+        "read the application's log, and set the port's appProtocol if it speaks HTTPS or gRPC. If its certificate is \
+         refused, set nginx.ingress.kubernetes.io/proxy-ssl-secret and proxy-ssl-name, or proxy-ssl-verify=off",
+    );
     let cause = if service.pods.is_empty() {
         cause
     } else {

@@ -4,6 +4,7 @@ use super::index::{Pod, Workload};
 use super::last_edit;
 use crate::cluster::ObjectName;
 use crate::cluster::objects::{is_ignored, name_of};
+use coracle_ingress_rules::annotations::ServiceOptions;
 use coracle_object::json_fields::{Fields, at, integer, list, map, text};
 use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, OTHER_LOAD_BALANCER, ingress};
 use coracle_records::held_ports::{self, HELD_PORTS};
@@ -26,6 +27,8 @@ pub struct Service {
     pub pending: Option<Box<Value>>,
     /// A port that nodes do not serve at the load balancer's addresses, because the leader has not recorded it.
     pub ungranted_port: Option<String>,
+    /// Why the built-in ingress does not serve it.
+    pub refusal: Option<String>,
     pub balancer_class: String,
     /// The controller to which the built-in load balancer has given way.
     pub other_balancer: Option<String>,
@@ -141,6 +144,7 @@ impl Service {
             pending: (kind == "LoadBalancer" && balancers.is_empty())
                 .then(|| Box::new(service.clone())),
             ungranted_port: ungranted_port(service),
+            refusal: ServiceOptions::of(service).refusal,
             balancer_class: text(service, "/spec/loadBalancerClass").to_owned(),
             other_balancer: service
                 .field(["metadata", "annotations", OTHER_LOAD_BALANCER])

@@ -364,12 +364,12 @@ fn orders_of_certificates_are_progress_until_they_fail() {
 fn tls_settings_count_without_a_request() {
     for (ingress, fault, expected) in [
         ("web", "Unusable", "IngressBackendTlsInvalid Act"),
-        ("web", "TransportIgnored", "IngressBackendUnverified Watch"),
         ("other", "Unusable", ""),
     ] {
         let seen = json!({"type": "BackendTls", "namespace": "a", "ingress": ingress, "service": "web", "fault": {fault: "x"}});
         check(json!({"seen": [seen]}), expected);
     }
+    check(json!({"service": {"metadata": {"annotations": {"haproxy.org/allow-list": "192.0.2.1"}}}}), "IngressClosed Act");
 }
 
 #[test]
