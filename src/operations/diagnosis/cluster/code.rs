@@ -130,7 +130,7 @@ coracle_node_health::codes! {
     /// - Fix: Delete files, or use a larger card.
     /// - Section: Disks
     DiskNearlyFull,
-    /// A block of `coredns-custom` has a mistake or is not supported.
+    /// A block of `coredns-custom` has a mistake or is not supported, so its names fail.
     /// - Severity: act
     /// - Fix: Correct or remove the named line.
     /// - Section: Network
@@ -177,11 +177,6 @@ coracle_node_health::codes! {
     /// - Fix: Create or correct the object that the message names.
     /// - Section: Network
     IngressBackendTlsInvalid,
-    /// A Service names a ServersTransport in a cluster without that kind, so any certificate of the backend is accepted.
-    /// - Severity: watch
-    /// - Fix: Set `proxy-ssl-verify` on the Ingress to `on` or `off`.
-    /// - Section: Network
-    IngressBackendUnverified,
     /// The certificate has expired.
     /// - Severity: act
     /// - Fix: Renew it.
