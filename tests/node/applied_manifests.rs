@@ -94,14 +94,50 @@ fn a_folder_becomes_objects_and_what_vanishes_is_removed() {
     node.wait_for("shop", "configmap/site", "{.data.a}", "b");
     assert_eq!(versions(&node), before);
 
-    // A missing folder removes nothing, an empty one everything.
+    // One claim is renamed in its file, and another one has got an owner there.
+    let claim = |name: &str| crate::claims::claim(name, "accessModes: [ReadWriteOnce]");
+    let with_owner =
+        |name: &str| claim(name) + "---\n" + &config_map("owner", "one").replace("shop", "default");
+    write("data.yaml", with_owner("old").as_bytes());
+    node.wait_for("", "manifest/data.yaml", APPLIED, "True Applied");
+    let owner = node.value("default", "configmap/owner", "{.metadata.uid}");
+    node.apply(&claim("owned").replace(
+        "{name: owned}",
+        &format!("{{name: owned, ownerReferences: [{{apiVersion: v1, kind: ConfigMap, name: owner, uid: {owner}}}]}}"),
+    ));
+    write("data.yaml", with_owner("new").as_bytes());
+    node.wait_for("default", "pvc/new", "{.metadata.name}", "new");
+
+    // A missing folder removes nothing, an empty one everything but data.
     let away = folder.with_file_name("away");
     std::fs::rename(&folder, &away).expect("the folder");
     node.wait_for("", "manifest/c.yaml", APPLIED, "False InvalidSource");
     node.wait_for("", "manifest/z.yaml", APPLIED, "False InvalidSource");
     assert_eq!(node.value("shop", "configmap/first", "{.data.key}"), "two");
     std::fs::create_dir(&folder).expect("a directory");
-    assert!(is_gone(&node, "namespace/shop") && is_gone(&node, "manifest/z.yaml"));
+    assert!(eventually(|| node
+        .value("", "manifests", "{.items[*].metadata.name}")
+        .is_empty()));
+    assert_eq!(node.value("shop", "configmap/first", "{.data.key}"), "");
+    for object in [
+        "namespace/shop",
+        "crd/boats.example.com",
+        "pvc/old",
+        "pvc/new",
+        "pvc/owned",
+        "configmap/owner",
+    ] {
+        let state = node.value(
+            "default",
+            object,
+            "{.metadata.name} {.metadata.deletionTimestamp}",
+        );
+        assert_eq!(state.trim(), object.split_once('/').unwrap().1);
+    }
+    node.coracle(&["status"])
+        .must_say("persistentvolumeclaim/old")
+        .must_say("namespace/shop")
+        .must_say("customresourcedefinition/boats.example.com");
     assert!(!node.log().contains("panicked"), "{}", node.log());
     node.reset().must();
 }

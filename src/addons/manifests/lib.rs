@@ -3,7 +3,7 @@
 //! Inputs are folders and an API client; the result is objects in the cluster, and a `Manifest` for each file or
 //! directory that says what came of it. Every server runs this for its own folders, with or without being the leader.
 //!
-//! - What vanished from a folder is removed, if it came from there. A folder that cannot be read removes nothing.
+//! - What vanished from a folder is removed, if it came from there and takes no data along. A folder that cannot be read removes nothing.
 //! - Objects are listed in the Manifest before they are created, and until they are gone.
 //! - While nothing changes, nothing is read, requested or written.
 
@@ -13,6 +13,7 @@ pub mod compose;
 mod decide;
 pub mod documents;
 mod folder;
+pub mod kept;
 pub mod manifest;
 pub mod objects;
 pub mod other_kinds;

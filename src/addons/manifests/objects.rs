@@ -1,8 +1,10 @@
 //! Applies objects and removes them.
 //!
 //! An annotation says which entry an object comes from, and decides whether it is removed with that entry. So an object
-//! stays if it moved to another file, if somebody created it anew, or if somebody removed the annotation.
+//! stays if it moved to another file, if somebody created it anew, or if somebody removed the annotation. It also
+//! stays if its deletion may delete data.
 
+use crate::kept::owners_of_data;
 use crate::manifest::{Manifest, ObjectId};
 use crate::redact::redact;
 use coracle_client::back_off::BackOff;
@@ -10,17 +12,18 @@ use coracle_client::batch::Write;
 use coracle_client::{Client, ClientError, DeleteParams, object_path};
 use coracle_kustomize::is_needed_by_others;
 use coracle_object::conditions::has_condition;
+use coracle_object::data_holders::may_hold_data;
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, list, map, present, text};
 use http::Method;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const APPLY: &str = "application/apply-patch+yaml";
 pub(crate) const JSON: &str = "application/json";
 const BEING_DELETED: &str = "is being deleted";
 const DEFINITION: &str = "CustomResourceDefinition";
 pub const FIELD_MANAGER: &str = "coracle-manifests";
-/// It names the Manifest of the object's source file. Deleting that file deletes the object.
+/// It names the Manifest of the object's source file. Deleting that file deletes the object, unless it may have data.
 /// - On: Any object
 /// - Set by: The manifests folder; anybody who may change the object
 /// - Section: Names that Coracle sets
@@ -30,10 +33,7 @@ const ESTABLISHED_ATTEMPTS: usize = 6;
 /// More do not fit into a Manifest's message.
 const WARNINGS_MAX: usize = 16;
 /// Helm's annotation for objects that outlive their chart.
-const RESOURCE_POLICY: &str = "helm.sh/resource-policy";
-/// Namespaces that every cluster has, and the API keeps.
-const PERMANENT_NAMESPACES: [&str; 4] =
-    ["default", "kube-system", "kube-public", "kube-node-lease"];
+pub(crate) const RESOURCE_POLICY: &str = "helm.sh/resource-policy";
 
 /// Why an object cannot be applied or removed now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -134,36 +134,52 @@ impl<'a> Objects<'a> {
         }
     }
 
+    /// The kind's entry in the API's discovery; `None` if the API does not have it.
+    async fn resource(
+        &mut self,
+        api_version: &str,
+        kind: &str,
+    ) -> Result<Option<Value>, ClientError> {
+        let find = |served: &Value| {
+            let is_kind =
+                |one: &&Value| text(one, "/kind") == kind && !text(one, "/name").contains('/');
+            list(served, "/resources").iter().find(is_kind).cloned()
+        };
+        if let Some(known) = self.served.get(api_version).and_then(find) {
+            return Ok(Some(known));
+        }
+
+        // The kind may have been added meanwhile.
+        let path = version_path(api_version);
+        let found = match self.client.send_value(Method::GET, &path, None).await {
+            Ok(found) => found,
+            Err(error) if error.is_not_found() => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let resource = find(&found);
+        self.served.insert(api_version.to_owned(), found);
+        Ok(resource)
+    }
+
+    /// The path of a kind's objects in all namespaces; `None` if the API does not have it.
+    pub(crate) async fn collection(
+        &mut self,
+        api_version: &str,
+        kind: &str,
+    ) -> Result<Option<String>, ClientError> {
+        let resource = self.resource(api_version, kind).await?;
+        Ok(resource
+            .map(|resource| format!("{}/{}", version_path(api_version), text(&resource, "/name"))))
+    }
+
     /// The object's path; `None` if the API does not have its kind.
     pub async fn path(&mut self, id: &ObjectId) -> Result<Option<String>, ClientError> {
         let (group, version) = id
             .api_version
             .split_once('/')
             .unwrap_or(("", &id.api_version));
-        let is_kind =
-            |one: &&Value| text(one, "/kind") == id.kind && !text(one, "/name").contains('/');
-        let known = self.served.get(&id.api_version);
-        let known = known.and_then(|known| list(known, "/resources").iter().find(is_kind).cloned());
-        let resource = if let Some(known) = known {
-            known
-        } else {
-            // The kind may have been added meanwhile.
-            let path = if group.is_empty() {
-                format!("/api/{version}")
-            } else {
-                format!("/apis/{group}/{version}")
-            };
-            let found = match self.client.send_value(Method::GET, &path, None).await {
-                Ok(found) => found,
-                Err(error) if error.is_not_found() => return Ok(None),
-                Err(error) => return Err(error),
-            };
-            let resource = list(&found, "/resources").iter().find(is_kind).cloned();
-            self.served.insert(id.api_version.clone(), found);
-            match resource {
-                Some(resource) => resource,
-                None => return Ok(None),
-            }
+        let Some(resource) = self.resource(&id.api_version, &id.kind).await? else {
+            return Ok(None);
         };
         let namespace = match id.namespace.as_str() {
             _ if !boolean(&resource, "/namespaced") => None,
@@ -299,6 +315,14 @@ impl<'a> Objects<'a> {
         let sorted = coracle_kustomize::sort_objects(ids.iter().map(order).collect());
         let read = |one: Value| serde_json::from_value(one.field("id").clone()).ok();
         ids = sorted.into_iter().filter_map(read).collect();
+        let owners = match owners_of_data(self.client).await {
+            Ok(owners) => owners,
+            Err(error) => {
+                let failed = |id: ObjectId| (id.clone(), ObjectError::new(&id, &error));
+                return ids.into_iter().map(failed).collect();
+            }
+        };
+
         let mut left = Vec::new();
         while let Some(id) = ids.pop() {
             // Custom resources may need their operator and its rights until they are gone.
@@ -309,7 +333,7 @@ impl<'a> Objects<'a> {
                 ));
                 continue;
             }
-            match self.remove_one(&id, others).await {
+            match self.remove_one(&id, others, &owners).await {
                 Ok(None) => {}
                 Ok(Some(why)) => {
                     let error = ObjectError::waiting(&id, why);
@@ -329,16 +353,28 @@ impl<'a> Objects<'a> {
         &mut self,
         id: &ObjectId,
         others: &[&Manifest],
+        owners_of_data: &BTreeSet<String>,
     ) -> Result<Option<&'static str>, ClientError> {
         let Some(path) = self.path(id).await? else {
             return Ok(None);
         };
-        let client = self.client.clone().with_metadata_only();
-        let object = match client.send_value(Method::GET, &path, None).await {
+        // Its retention policy is in its spec.
+        let client = match id.kind.as_str() {
+            "StatefulSet" => self.client.clone(),
+            _ => self.client.clone().with_metadata_only(),
+        };
+        let mut object = match client.send_value(Method::GET, &path, None).await {
             Ok(object) => object,
             Err(error) if error.is_not_found() => return Ok(None),
             Err(error) => return Err(error),
         };
+        if owners_of_data.contains(text(&object, "/metadata/uid")) {
+            tracing::info!("{}: {id} stays, because it owns data", self.entry);
+            return Ok(None);
+        }
+
+        object.set("apiVersion", id.api_version.as_str());
+        object.set("kind", id.kind.as_str());
         match decide_prune(id, &object, self.entry, others) {
             PruneDecision::Keep => Ok(None),
             PruneDecision::Wait => Ok(Some(BEING_DELETED)),
@@ -370,6 +406,14 @@ impl<'a> Objects<'a> {
     }
 }
 
+fn version_path(api_version: &str) -> String {
+    if api_version.contains('/') {
+        format!("/apis/{api_version}")
+    } else {
+        format!("/api/{api_version}")
+    }
+}
+
 /// The decision about an object whose entry is gone.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PruneDecision {
@@ -389,20 +433,12 @@ pub(crate) fn decide_prune(
     others: &[&Manifest],
 ) -> PruneDecision {
     let annotations = map(object, "/metadata/annotations");
-    let is_kept = annotations.get(RESOURCE_POLICY) == Some(&json!("keep"));
+    let is_kept = annotations.get(RESOURCE_POLICY) == Some(&json!("keep")) || may_hold_data(object);
     if is_kept || annotations.get(ORIGIN) != Some(&json!(entry)) {
         return PruneDecision::Keep;
     }
     if present(object, "/metadata/deletionTimestamp") {
         return PruneDecision::Wait;
-    }
-    let is_used = || {
-        let mut objects = others.iter().flat_map(|other| &other.status.objects);
-        objects.any(|other| other.namespace == id.name)
-    };
-    let is_namespace = id.kind == "Namespace" && id.api_version == "v1";
-    if is_namespace && (PERMANENT_NAMESPACES.contains(&id.name.as_str()) || is_used()) {
-        return PruneDecision::Keep;
     }
     let mut listed = others.iter().flat_map(|other| &other.status.objects);
     if listed.any(|other| other.is_same(id)) {
@@ -448,14 +484,13 @@ mod tests {
             (id("Pod", "a"), &alive, &alive, PruneDecision::Keep),
             (id("Pod", "a"), &kept, &alive, PruneDecision::Keep),
             (id("Pod", "a"), &mine, &json!("time"), PruneDecision::Wait),
-            (id("Namespace", "shop"), &mine, &alive, PruneDecision::Keep),
+            (id("Namespace", "b"), &mine, &alive, PruneDecision::Keep),
             (
-                id("Namespace", "default"),
+                id("PersistentVolumeClaim", "b"),
                 &mine,
                 &alive,
                 PruneDecision::Keep,
             ),
-            (id("Namespace", "b"), &mine, &alive, PruneDecision::Delete),
             (
                 other.status.objects[0].clone(),
                 &mine,
@@ -463,8 +498,7 @@ mod tests {
                 PruneDecision::Moving,
             ),
         ] {
-            let object =
-                json!({"metadata": {"annotations": annotations, "deletionTimestamp": deleted}});
+            let object = json!({"kind": id.kind, "metadata": {"annotations": annotations, "deletionTimestamp": deleted}});
             let found = decide_prune(&id, &object, "web.yaml", &[&other]);
             assert_eq!(found, want, "{id} {object}");
         }

@@ -1,5 +1,6 @@
 //! Fits a project's namespace and claim to those that the cluster already has.
 
+use coracle_object::data_holders::is_data_kind;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_object::quantity::Quantity;
 use coracle_object::storage::LOCAL_PATH_CLASS;
@@ -45,7 +46,7 @@ pub fn project_of(object: &Value) -> Option<&str> {
 
 /// Whether the object is a project's namespace or claim.
 pub fn holds_data(object: &Value) -> bool {
-    matches!(text(object, "/kind"), "Namespace" | CLAIM_KIND) && project_of(object).is_some()
+    is_data_kind(text(object, "/kind")) && project_of(object).is_some()
 }
 
 /// Prepares a project's namespace or claim to be applied over `live`. A claim keeps its class and never shrinks.

@@ -7,6 +7,7 @@ pub mod address_pool;
 pub mod clock;
 pub mod conditions;
 pub mod cron;
+pub mod data_holders;
 pub mod decode;
 pub mod documents;
 pub mod duration;

@@ -4,18 +4,8 @@ use super::Sync;
 use crate::compose;
 use crate::manifest::{self, Manifest, ObjectId};
 use crate::objects::ObjectError;
-use coracle_compose::existing::project_of;
 use serde_json::Value;
 use std::path::Path;
-
-/// Deleting an object of these kinds may delete data.
-const DATA_KINDS: [&str; 5] = [
-    "CustomResourceDefinition",
-    "HelmChart",
-    "Namespace",
-    "PersistentVolume",
-    "PersistentVolumeClaim",
-];
 
 #[derive(Default)]
 pub(super) struct Admitted {
@@ -35,24 +25,10 @@ impl Admitted {
         }
     }
 
-    /// The objects to remove, of those that the entry had `before`. Warns of data that stays instead.
-    pub fn outdated(&mut self, before: &[ObjectId]) -> Vec<ObjectId> {
-        // A new Compose file hides the manifests beside it, which nobody has deleted. They may have had its
-        // namespace and claim, so any new object of a project counts.
-        let has_new_project = self
-            .accepted
-            .iter()
-            .any(|object| project_of(object).is_some() && !before.contains(&ObjectId::of(object)));
-        let (kept, outdated): (Vec<_>, Vec<_>) = before
-            .iter()
-            .filter(|id| !self.ids.iter().any(|new| new.is_same(id)))
-            .cloned()
-            .partition(|id| has_new_project && DATA_KINDS.contains(&id.kind.as_str()));
-
-        self.warnings.extend(kept.iter().map(|id| {
-            format!("{id} has left the entry, but stays because it may have data; delete it if it is not needed")
-        }));
-        outdated
+    /// The objects that have left the entry, of those that it had `before`.
+    pub fn outdated(&self, before: &[ObjectId]) -> Vec<ObjectId> {
+        let has_left = |id: &&ObjectId| !self.ids.iter().any(|new| new.is_same(id));
+        before.iter().filter(has_left).cloned().collect()
     }
 }
 
@@ -117,42 +93,5 @@ impl Sync {
         };
         let other = self.manifests.values().find(has);
         other.map(|other| other.metadata.name.as_str())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use coracle_records::compose::PROJECT;
-    use serde_json::json;
-
-    #[test]
-    fn a_new_project_deletes_no_claim_of_the_manifests_that_it_hides() {
-        let before =
-            ["Pod", "PersistentVolumeClaim"].map(|kind| ObjectId::of(&json!({"kind": kind})));
-        let mut admitted = Admitted::default();
-        assert_eq!(admitted.outdated(&before), before);
-
-        admitted
-            .accepted
-            .push(json!({"kind": "Namespace", "metadata": {"labels": {PROJECT: "shop"}}}));
-        assert_eq!(admitted.outdated(&before), before[..1]);
-        assert_eq!(admitted.warnings.len(), 1);
-        assert!(admitted.warnings[0].starts_with("PersistentVolumeClaim "));
-    }
-
-    #[test]
-    fn a_project_that_takes_over_a_namespace_deletes_no_claim_or_chart() {
-        let object = |kind| json!({"kind": kind, "metadata": {"labels": {PROJECT: "shop"}}});
-        let before = ["Pod", "Namespace", "PersistentVolumeClaim", "HelmChart"]
-            .map(|kind| ObjectId::of(&object(kind)));
-        let accepted = vec![object("Namespace"), object("NetworkPolicy")];
-        let mut admitted = Admitted {
-            ids: accepted.iter().map(ObjectId::of).collect(),
-            accepted,
-            ..Admitted::default()
-        };
-
-        assert_eq!(admitted.outdated(&before), before[..1]);
     }
 }

@@ -436,7 +436,7 @@ impl Sync {
         };
 
         let is_unchanged = status.checksum == source.checksum && status.errors.is_empty();
-        let mut admitted = self.admit(&item.name, rendered.objects, is_unchanged).await;
+        let admitted = self.admit(&item.name, rendered.objects, is_unchanged).await;
         let outdated = admitted.outdated(&status.objects);
         let Admitted {
             ids,

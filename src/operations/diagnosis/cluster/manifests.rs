@@ -1,4 +1,4 @@
-//! Objects that a manifest has created, and that somebody has deleted since.
+//! Objects that a manifest has created: those that somebody has deleted since, and those that have outlived it.
 
 use super::objects::name_of;
 use super::reader::each;
@@ -6,7 +6,9 @@ use super::resources::{Discovery, Resource};
 use super::{Code, ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use coracle_client::{Client, ClientError};
+use coracle_manifests::kept::entry_of;
 use coracle_manifests::manifest::RELEASE;
+use coracle_manifests::objects::ORIGIN;
 use coracle_object::json_fields::{list, text};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,17 +86,61 @@ impl Inventory {
     }
 }
 
+/// Finds the objects that a folder has applied, and that no Manifest lists any more.
+#[derive(Debug, Default)]
+pub struct Kept {
+    /// With the names of their Manifests.
+    applied: BTreeMap<ObjectName, String>,
+    listed: BTreeSet<ObjectName>,
+}
+
+impl Kept {
+    pub fn add(&mut self, kind: &str, object: &Value) {
+        if kind == "Manifest" {
+            self.listed.extend(listed_objects(object));
+        } else if let Some(entry) = entry_of(kind, object) {
+            self.applied.insert(name_of(kind, object), entry.to_owned());
+        }
+    }
+
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut by_entry: BTreeMap<&str, Vec<ObjectName>> = BTreeMap::new();
+        for (name, entry) in &self.applied {
+            if !self.listed.contains(name) {
+                by_entry.entry(entry).or_default().push(name.clone());
+            }
+        }
+
+        let problem = |(entry, kept): (&str, Vec<ObjectName>)| {
+            let cause = Cause::new(format!(
+                "objects have left the manifest {entry}, and stay because they may have data: {}",
+                first_names(&kept)
+            ))
+            .mend("to use them again, put them back into the folder")
+            .mend("or delete them with their data: `coracle delete KIND/NAME`; a namespace takes all its objects along")
+            .mend(format!("or keep them without this warning: `coracle annotate KIND/NAME {ORIGIN}-`"));
+            let problem = Problem::without_object(Code::ManifestDataKept, Severity::Watch, cause);
+            Problem {
+                affected: kept,
+                ..problem.with_subject(entry)
+            }
+        };
+        by_entry.into_iter().map(problem).collect()
+    }
+}
+
+fn first_names(objects: &[ObjectName]) -> String {
+    let first = objects.iter().take(NAMED_MAX);
+    let mut names: Vec<String> = first.map(ToString::to_string).collect();
+    if objects.len() > NAMED_MAX {
+        names.push(format!("and {} more", objects.len() - NAMED_MAX));
+    }
+    names.join(", ")
+}
+
 fn problem(manifest: &Value, missing: Vec<ObjectName>) -> Problem {
     let own = name_of("Manifest", manifest);
-    let mut names: Vec<String> = missing
-        .iter()
-        .take(NAMED_MAX)
-        .map(ToString::to_string)
-        .collect();
-    if missing.len() > NAMED_MAX {
-        names.push(format!("and {} more", missing.len() - NAMED_MAX));
-    }
-    let names = names.join(", ");
+    let names = first_names(&missing);
 
     let cause = if own.name == RELEASE {
         Cause::new(format!("objects of the release have been deleted: {names}"))

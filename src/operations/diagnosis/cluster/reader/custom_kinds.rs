@@ -17,17 +17,19 @@ use std::collections::BTreeSet;
 const OWN_GROUPS: [&str; 2] = ["coracle.dev", "helm.cattle.io"];
 
 impl Reader<'_> {
-    pub(super) async fn manifests(&mut self) {
+    /// Returns whether all were read.
+    pub(super) async fn manifests(&mut self) -> bool {
         let mut applied = Vec::new();
         let mut visit = |manifest: &Value, _: &mut Vec<Problem>| {
             applied.extend(has_condition(manifest, "Applied").then(|| manifest.clone()));
             true
         };
-        self.assess_all(
-            &Resource::new("coracle.dev/v1", "manifests", "Manifest"),
-            &mut visit,
-        )
-        .await;
+        let is_read = self
+            .assess_all(
+                &Resource::new("coracle.dev/v1", "manifests", "Manifest"),
+                &mut visit,
+            )
+            .await;
 
         let mut inventory = Inventory::default();
         for manifest in &applied {
@@ -41,6 +43,18 @@ impl Reader<'_> {
                     .push(Problem::unknown("the objects of manifests", &error)),
             }
         }
+        is_read
+    }
+
+    /// Call it after all other kinds are read.
+    pub(super) async fn kept_objects(&mut self) {
+        let configs = Resource::new("helm.cattle.io/v1", "helmchartconfigs", "HelmChartConfig");
+        let client = self.client.clone().with_metadata_only();
+        let mut take = |config: Value| self.kept.add(&configs.kind, &config);
+        let read = each(&client, &configs.path(None), &mut take).await;
+        self.note(&configs.plural, read);
+
+        self.problems.extend(self.kept.problems());
     }
 
     /// Definitions are large, so only those are read whose kind is not served.
@@ -59,6 +73,9 @@ impl Reader<'_> {
                 let is_own = name
                     .split_once('.')
                     .is_some_and(|(_, group)| OWN_GROUPS.contains(&group));
+                if !is_own {
+                    self.kept.add(&definitions.kind, &definition);
+                }
                 unserved.extend((!is_own && !is_ignored(&definition)).then(|| name.to_owned()));
             },
         )

@@ -4,6 +4,7 @@ mod custom_kinds;
 mod workloads;
 
 use crate::cluster::compose::Projects;
+use crate::cluster::manifests::Kept;
 use crate::cluster::objects::{
     claim_problem, controller, failure, is_ignored, is_temporary, name_of, progress, scale_target,
 };
@@ -92,12 +93,13 @@ pub async fn read_objects(
         ignored: BTreeSet::new(),
         not_judged: Vec::new(),
         discovery: Discovery::default(),
+        kept: Kept::default(),
     };
     let mut volumes = VolumeStates::default();
 
     let routing = Box::pin(reader.workloads(nodes, &mut volumes)).await;
     Box::pin(reader.storage(nodes, &mut volumes)).await;
-    Box::pin(reader.manifests()).await;
+    let has_manifests = Box::pin(reader.manifests()).await;
     for [api_version, plural, kind] in OTHERS {
         reader
             .assess_all(&Resource::new(api_version, plural, kind), &mut |_, _| true)
@@ -107,6 +109,9 @@ pub async fn read_objects(
         reader
             .problems
             .push(Problem::unknown("custom resources", &error));
+    }
+    if has_manifests {
+        Box::pin(reader.kept_objects()).await;
     }
 
     let Reader {
@@ -150,6 +155,7 @@ struct Reader<'a> {
     ignored: BTreeSet<ObjectName>,
     not_judged: Vec<String>,
     discovery: Discovery,
+    kept: Kept,
 }
 
 fn owner_of(object: &Value) -> Option<ObjectName> {
@@ -208,6 +214,7 @@ impl Reader<'_> {
         let read = each(self.client, &path, &mut |object| {
             let name = name_of(&resource.kind, &object);
             let is_assessed = visit(&object, &mut self.problems);
+            self.kept.add(&resource.kind, &object);
             if is_ignored(&object) {
                 self.ignored.insert(name);
                 return;
