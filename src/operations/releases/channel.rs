@@ -13,13 +13,6 @@ pub const INDEX_BYTES_MAX: usize = 1 << 20;
 pub const BLOBS: &str = "blobs/sha256";
 /// A site takes the releases whose share is above its place.
 pub const PLACES: std::ops::Range<u8> = 0..100;
-/// A release never deletes these, because that would lose data.
-pub(crate) const KEPT_KINDS: [&str; 4] = [
-    "CustomResourceDefinition",
-    "Namespace",
-    "PersistentVolume",
-    "PersistentVolumeClaim",
-];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

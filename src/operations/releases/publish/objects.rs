@@ -2,9 +2,9 @@
 
 use super::checks::Findings;
 use super::error::{PublishError, at};
-use crate::channel::KEPT_KINDS;
 use coracle_manifests::compose::release::{Declared, ProjectInputs};
 use coracle_manifests::{Rendered, compose};
+use coracle_object::data_holders::is_data_kind;
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, present, text};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -298,7 +298,7 @@ fn protect_data(key: &ObjectKey, object: &mut Value) -> Result<(), PublishError>
         return Err(PublishError::DeletesClaims(key.to_string()));
     }
 
-    if KEPT_KINDS.contains(&key.kind.as_str()) {
+    if is_data_kind(&key.kind) {
         object.set(RESOURCE_POLICY, "keep");
     }
     Ok(())

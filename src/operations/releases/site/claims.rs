@@ -8,6 +8,7 @@ use super::plan::Plan;
 use super::store::send;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_diagnosis::gather::{fetch, items};
+use coracle_manifests::kept::owners_of_data;
 use coracle_manifests::manifest::ObjectId;
 use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_object::quantity::Quantity;
@@ -37,27 +38,18 @@ pub fn keep_size(claim: &mut Value, live: &Value) {
     }
 }
 
-/// Takes the owners of claims out of `dropped`, because the garbage collector would delete their data.
+/// Takes the owners of data out of `dropped`, because the garbage collector would delete their data.
 pub async fn spare_owners(client: &Client, dropped: &mut Vec<Value>) -> Result<(), ClientError> {
     if !dropped.is_empty() {
-        let claims = items(fetch(client, "/api/v1/persistentvolumeclaims", &[]).await?);
-        remove_owners(dropped, &claims);
+        remove_owners(dropped, &owners_of_data(client).await?);
     }
     Ok(())
 }
 
-fn remove_owners(dropped: &mut Vec<Value>, claims: &[Value]) {
-    // A pod's own claims are ephemeral.
-    let owners: BTreeSet<&str> = claims
-        .iter()
-        .flat_map(|claim| list(claim, "/metadata/ownerReferences"))
-        .filter(|owner| text(owner, "/kind") != "Pod")
-        .map(|owner| text(owner, "/uid"))
-        .collect();
-
+fn remove_owners(dropped: &mut Vec<Value>, owners: &BTreeSet<String>) {
     for owner in dropped.extract_if(.., |object| owners.contains(text(object, "/metadata/uid"))) {
         tracing::warn!(
-            "{} stays without a release, because it owns a claim",
+            "{} stays without a release, because it owns data",
             ObjectId::of(&owner)
         );
     }
@@ -190,10 +182,7 @@ mod tests {
     fn the_owner_of_a_claim_is_not_deleted() {
         let object = |uid: &str| json!({"metadata": {"uid": uid}});
         let mut dropped = vec![object("database"), object("web")];
-        remove_owners(
-            &mut dropped,
-            &[json!({"metadata": {"ownerReferences": [{"uid": "database"}]}})],
-        );
+        remove_owners(&mut dropped, &["database".to_owned()].into());
         assert_eq!(dropped, [object("web")]);
     }
 }

@@ -4,13 +4,13 @@ use super::judge::{Baseline, name_of};
 use super::pod_specs::{is_job, job_outline, spec_checksum, template};
 use super::state::State;
 use super::visits::Answered;
-use crate::channel::KEPT_KINDS;
 use crate::channel::{Release, Role};
 use coracle_diagnosis::cluster::ObjectName;
 use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::ORIGIN;
 use coracle_object::conditions::has_condition;
-use coracle_object::json_fields::{Fields, FieldsMut, boolean, present, text};
+use coracle_object::data_holders::may_hold_data;
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, present};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -118,14 +118,6 @@ fn retired(outline: &str) -> String {
     format!("-{outline}")
 }
 
-fn may_delete(object: &Value) -> bool {
-    !KEPT_KINDS.contains(&text(object, "/kind"))
-        && text(
-            object,
-            "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted",
-        ) != "Delete"
-}
-
 /// The object as it can be written again.
 fn restorable(mut object: Value) -> Value {
     if let Some(fields) = object.as_object_mut() {
@@ -171,7 +163,7 @@ impl Plan {
             let id = ObjectId::of(&live);
             let is_spared = adopted.contains(&Identity::of(&id)) && state.is_downgrade(release);
             let is_leaving = present(&live, "/metadata/deletionTimestamp");
-            if is_from_release(&live) && may_delete(&live) && !is_spared && !is_leaving {
+            if is_from_release(&live) && !may_hold_data(&live) && !is_spared && !is_leaving {
                 plan.baseline.changed.insert(name_of(&id));
                 coracle_compose::plan::name_inherited_run(&mut live);
                 plan.saved.extend((!is_job(&id)).then(|| restorable(live)));
@@ -239,7 +231,7 @@ impl Plan {
 
         let is_untouched = both.is_some_and(|(live, predicted)| is_same(live, predicted));
         match live {
-            None => self.created.extend(may_delete(&object).then_some(id)),
+            None => self.created.extend((!may_hold_data(&object)).then_some(id)),
             Some(mut live) => {
                 // If the trial resumes a Deployment, a restored pause would keep the trial's pods.
                 if id.kind == "Deployment"
