@@ -18,7 +18,11 @@ fn garbage_collection_sees_uses_and_keeps_pinned_images() {
     let store = Store::new();
     for name in ["r.lan/base/a:1", "r.lan/other:1"] {
         let layer = Layer::new().file("name", name.as_bytes()).file("x", b"1");
-        store.import(&one_layer(name, layer)).unwrap();
+        let archive = one_layer(name, layer);
+        store
+            .images
+            .import_replaceable(&mut &archive[..], &|_| {})
+            .unwrap();
     }
     store.configure("pinned: ['r.lan/base/*']\n");
     let hello = stock(&store, "coracle.local/hello", false, 5);
@@ -56,6 +60,25 @@ fn garbage_collection_sees_uses_and_keeps_pinned_images() {
         1,
         "only the pinned image's layer is left"
     );
+}
+
+#[test]
+fn an_image_that_a_person_has_imported_stays_while_it_has_a_tag() {
+    let store = Store::new();
+    let archive = |content: &[u8]| one_layer("r.lan/own:1", Layer::new().file("x", content));
+    let first = store.import(&archive(b"1")).unwrap().remove(0);
+    // A release may bring the same image.
+    store
+        .images
+        .import_keeping_tags(&mut &archive(b"1")[..])
+        .unwrap();
+    assert!(stock(&store, "r.lan/own:1", false, 1).may_be_only_copy);
+    let collect = || store.images.remove_unpinned(&first.id, &|_| false);
+    collect().unwrap_err();
+
+    store.import(&archive(b"2")).unwrap();
+    collect().unwrap();
+    store.images.remove("r.lan/own:1", &|_| false).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -233,7 +233,7 @@ fn disk_pressure_collects_images_then_evicts_pods() {
 
 fn unused_images_go_when_the_disk_is_full() {
     let mut node = TestNode::start();
-    crate::import_busybox(&node);
+    crate::images::import_replaceable(&node, "test.local/busybox:1");
     // After a restart the API answers a little earlier than the kubelet.
     let listed = |node: &TestNode| {
         let mut images = None;

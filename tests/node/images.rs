@@ -449,6 +449,19 @@ fn mirrors_of_the_nodes_file_serve_pods() {
     std::fs::remove_file(&file).expect("removed");
 }
 
+/// Imports busybox as a release does, so that garbage collection may remove it.
+pub fn import_replaceable(node: &TestNode, name: &str) {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let archive = directory.path().join("image.tar");
+    busybox::write_archive_named(&archive, name, name, 0);
+    let path = format!(
+        "/api/v1/nodes/{}/proxy/images/import?replaceable=true",
+        node.name
+    );
+    node.kubectl(&["create", "--raw", &path, "-f", &archive.to_string_lossy()])
+        .must_say("done");
+}
+
 fn garbage_collection_keeps_what_is_pinned_or_runs() {
     let mut node = TestNode::start();
     let directory = tempfile::tempdir().expect("temporary directory");
@@ -458,8 +471,9 @@ fn garbage_collection_keeps_what_is_pinned_or_runs() {
         node.coracle(&["image", "import", &archive.to_string_lossy()])
             .must();
     };
-    import(&node, "shed.local/kept:1", "kept");
-    import(&node, "shed.local/spare:1", "spare");
+    import(&node, "shed.local/only:1", "only");
+    import_replaceable(&node, "shed.local/kept:1");
+    import_replaceable(&node, "shed.local/spare:1");
     import(&node, "shed.local/moved:1", "first");
     node.apply(
         "apiVersion: v1\nkind: Pod\nmetadata: {name: runner}\nspec:\n  terminationGracePeriodSeconds: 0\n  \
@@ -490,7 +504,9 @@ fn garbage_collection_keeps_what_is_pinned_or_runs() {
     assert!(is_over, "{}", node.log());
     let left = node.coracle(&["image", "ls"]).must().stdout;
     assert!(
-        left.contains("shed.local/kept") && !left.contains("shed.local/spare"),
+        left.contains("shed.local/kept")
+            && left.contains("shed.local/only")
+            && !left.contains("shed.local/spare"),
         "{left}"
     );
     let mark = node.kubectl(&["exec", "runner", "--", "cat", "/etc/mark"]);

@@ -30,6 +30,8 @@ pub struct StoredOffer {
     /// Pulled without credentials, or imported: everyone may have it.
     pub is_public: bool,
     pub is_imported: bool,
+    /// It was imported, but another node or a release has it too.
+    pub is_replaceable: bool,
     /// Salt of the proofs.
     pub salt: String,
     /// Proofs of the credentials that the registry accepted for the image.
@@ -39,10 +41,16 @@ pub struct StoredOffer {
 }
 
 impl StoredOffer {
+    fn may_be_only_copy(&self) -> bool {
+        self.is_imported && !self.is_replaceable
+    }
+
     /// Adds what another pull or import found out. Proofs have the same salt.
     fn merge(&mut self, other: &StoredOffer) {
+        let may_be_only_copy = self.may_be_only_copy() || other.may_be_only_copy();
         self.is_public |= other.is_public;
         self.is_imported |= other.is_imported;
+        self.is_replaceable = self.is_imported && !may_be_only_copy;
         if self.salt.is_empty() {
             self.salt.clone_from(&other.salt);
         }
@@ -106,19 +114,32 @@ impl Offers {
         serde_json::from_slice(&fs::read(self.path(id)).ok()?).ok()
     }
 
-    /// Adds to the offer of a recorded image. A failure only keeps other nodes from getting it here.
+    /// Whether a person has imported the image on this node. If that cannot be read, it may be so.
+    pub fn may_be_only_copy(&self, id: &str) -> bool {
+        match self.read(id) {
+            Some(offer) => offer.may_be_only_copy(),
+            None => !matches!(self.path(id).try_exists(), Ok(false)),
+        }
+    }
+
+    /// Adds to the offer of a pulled image. A failure only keeps other nodes from getting it here.
     pub fn store(&self, id: &str, offer: &StoredOffer) {
+        if let Err(error) = self.try_store(id, offer) {
+            tracing::warn!(image = id, %error, "other nodes cannot get this image from here");
+        }
+    }
+
+    /// Adds to the offer of a recorded image.
+    pub fn try_store(&self, id: &str, offer: &StoredOffer) -> Result<(), ImageError> {
         let stored = self.read(id);
         let mut merged = stored.clone().unwrap_or_default();
         merged.merge(offer);
         if stored.as_ref() == Some(&merged) {
-            return;
+            return Ok(());
         }
         // Plain data always serializes.
         let text = serde_json::to_vec(&merged).unwrap_or_default();
-        if let Err(error) = replace(&self.path(id), &text) {
-            tracing::warn!(image = id, %error, "other nodes cannot get this image from here");
-        }
+        replace(&self.path(id), &text)
     }
 
     /// Removes offers of images for which `is_kept` is false.

@@ -48,23 +48,27 @@ pub(super) struct DockerImage {
     pub layers: Vec<String>,
 }
 
-/// What happens to a tag of the archive that this node already has.
+/// Who imports an archive.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tags {
-    Move,
-    Keep,
+pub(super) enum Importer {
+    /// This node may then have the only copy.
+    Person,
+    /// Another node, which can send it again.
+    Node,
+    /// A release's follower, which can import it again. A tag that this node already has stays with its image.
+    Release,
 }
 
 /// Imports all images of the archive. Fails if one is not built for this machine.
 pub(super) fn import(
     images: &Images,
     spool: &Spool,
-    tags: Tags,
+    importer: Importer,
     progress: &(dyn Fn(Progress) + Send + Sync),
 ) -> Result<Vec<Image>, ImageError> {
     find_images(spool)?
         .into_iter()
-        .map(|found| import_image(images, spool, found, tags, progress))
+        .map(|found| import_image(images, spool, found, importer, progress))
         .collect()
 }
 
@@ -92,7 +96,7 @@ fn import_image(
     images: &Images,
     spool: &Spool,
     mut found: ArchivedImage,
-    tags: Tags,
+    importer: Importer,
     progress: &(dyn Fn(Progress) + Send + Sync),
 ) -> Result<Image, ImageError> {
     let what = found.names.first().cloned().unwrap_or_default();
@@ -131,7 +135,7 @@ fn import_image(
         tell(total_bytes);
     }
 
-    if tags == Tags::Keep {
+    if importer == Importer::Release {
         let state = images.state();
         found
             .names
@@ -146,10 +150,11 @@ fn import_image(
     let offer = StoredOffer {
         is_public: true,
         is_imported: true,
+        is_replaceable: importer != Importer::Person,
         documents: found.documents,
         ..StoredOffer::default()
     };
-    images.offers.store(&image.id, &offer);
+    images.offers.try_store(&image.id, &offer)?;
     progress(Progress::Done {
         image: Box::new(image.clone()),
     });

@@ -17,6 +17,8 @@ pub struct ImageUsage {
     pub is_in_use: bool,
     /// Garbage collection never removes it: it is built in, or marked in `registries.yaml`.
     pub is_pinned: bool,
+    /// Garbage collection leaves it too: a person has imported it on this node, and it still has a tag.
+    pub may_be_only_copy: bool,
 }
 
 /// When images were first seen and last used.
@@ -65,6 +67,19 @@ impl Images {
 
     /// All images by ID, for garbage collection. Sets `now_ms` as the time of last use of those that are `in_use`.
     pub fn inventory(&self, in_use: &dyn Fn(&str) -> bool, now_ms: i64) -> Vec<ImageUsage> {
+        let mut all = self.usage(in_use, now_ms);
+        for usage in &mut all {
+            usage.may_be_only_copy = self.may_be_only_copy(&usage.image);
+        }
+        all
+    }
+
+    fn may_be_only_copy(&self, image: &Image) -> bool {
+        !image.tags.is_empty() && self.offers.may_be_only_copy(&image.id)
+    }
+
+    /// The inventory without [`ImageUsage::may_be_only_copy`], which takes a file for each image.
+    fn usage(&self, in_use: &dyn Fn(&str) -> bool, now_ms: i64) -> Vec<ImageUsage> {
         // If the file is invalid, no image can be pulled again, so keep all until it is corrected.
         let patterns = match self.files.read() {
             Ok(sources) => Some(sources.registries.pinned),
@@ -92,6 +107,7 @@ impl Images {
                         || patterns
                             .as_ref()
                             .is_none_or(|patterns| is_pinned(&image, patterns)),
+                    may_be_only_copy: false,
                     image,
                     found_ms,
                     used_ms,
@@ -101,18 +117,16 @@ impl Images {
             .collect()
     }
 
-    /// Removes an image with all its names, unless it is pinned or in use. Its layers are deleted if no other image
-    /// uses them.
+    /// Removes an image with all its names, unless it is pinned, in use, or may be the only copy. Its layers are deleted
+    /// if no other image uses them.
     pub fn remove_unpinned(
         &self,
         id: &str,
         in_use: &dyn Fn(&str) -> bool,
     ) -> Result<(), ImageError> {
-        let stock = self.inventory(&|_| false, now_ms());
-        if stock
-            .iter()
-            .any(|stock| stock.image.id == id && stock.is_pinned)
-        {
+        let stock = self.usage(&|_| false, now_ms());
+        let found = stock.iter().find(|usage| usage.image.id == id);
+        if found.is_some_and(|usage| usage.is_pinned || self.may_be_only_copy(&usage.image)) {
             return Err(ImageError::Pinned {
                 reference: id.to_owned(),
             });

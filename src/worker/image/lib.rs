@@ -309,25 +309,34 @@ impl Images {
         reader: &mut dyn std::io::Read,
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<Vec<Image>, ImageError> {
-        self.import_with(reader, import::Tags::Move, progress)
+        self.import_with(reader, import::Importer::Person, progress)
     }
 
-    /// Like [`Images::import`], but a tag that names another image keeps doing so, for the pods that use it.
+    /// Like [`Images::import`], but garbage collection may remove the images, because their sender still has them.
+    pub fn import_replaceable(
+        &self,
+        reader: &mut dyn std::io::Read,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Result<Vec<Image>, ImageError> {
+        self.import_with(reader, import::Importer::Node, progress)
+    }
+
+    /// Like [`Images::import_replaceable`], but a tag that names another image keeps doing so, for the pods that use it.
     pub fn import_keeping_tags(
         &self,
         reader: &mut dyn std::io::Read,
     ) -> Result<Vec<Image>, ImageError> {
-        self.import_with(reader, import::Tags::Keep, &|_| {})
+        self.import_with(reader, import::Importer::Release, &|_| {})
     }
 
     fn import_with(
         &self,
         reader: &mut dyn std::io::Read,
-        tags: import::Tags,
+        importer: import::Importer,
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<Vec<Image>, ImageError> {
         let spool = archive::Spool::read(&self.layers.tmp(), reader)?;
-        let result = import::import(self, &spool, tags, progress);
+        let result = import::import(self, &spool, importer, progress);
         if result.is_err() {
             drop(self.remove_unused_layers_or_warn());
         }

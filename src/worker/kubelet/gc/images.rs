@@ -3,11 +3,12 @@
 
 use coracle_image::ImageUsage;
 
-/// Images that may be removed, in order: not in use, not pinned, and present for at least `age_min_ms`.
+/// Images that may be removed, in order: not in use, not pinned, not the only copy, and present for at least `age_min_ms`.
 pub fn removable(stock: Vec<ImageUsage>, age_min_ms: i64, now_ms: i64) -> Vec<ImageUsage> {
     let mut list = stock;
     list.retain(|stored| {
-        !stored.is_in_use && !stored.is_pinned && now_ms - stored.found_ms >= age_min_ms
+        let is_kept = stored.is_in_use || stored.is_pinned || stored.may_be_only_copy;
+        !is_kept && now_ms - stored.found_ms >= age_min_ms
     });
     list.sort_by(|one, other| {
         let key = |stock: &ImageUsage| (stock.used_ms, stock.found_ms);
@@ -51,6 +52,7 @@ mod tests {
             used_ms,
             is_in_use: false,
             is_pinned: false,
+            may_be_only_copy: false,
         };
         let mut stock = vec![
             one("a", 0, 5),
@@ -60,9 +62,11 @@ mod tests {
             one("e", 200, 200),
             one("f", 0, 0),
             one("g", 0, 0),
+            one("h", 0, 0),
         ];
         stock[5].is_in_use = true;
         stock[6].is_pinned = true;
+        stock[7].may_be_only_copy = true;
         let order = |age_min_ms: i64| -> Vec<String> {
             let removable = removable(stock.clone(), age_min_ms, 200);
             removable

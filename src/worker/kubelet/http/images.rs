@@ -83,8 +83,10 @@ pub async fn pull(
     Ok(body)
 }
 
-/// Imports an image from the request's body, a streamed OCI or docker archive of any size.
+/// Imports an image from the request's body, a streamed OCI or docker archive of any size. With `replaceable`, the sender
+/// keeps it, and garbage collection may remove it here.
 pub async fn import(State(server): State<Server>, request: Request<Body>) -> Response<Body> {
+    let is_replaceable = flag(&query(request.uri()), "replaceable");
     let (lines, body) = channel();
     let images = server.ctx.puller.images().clone();
     let changed = server.ctx.node_changed.clone();
@@ -95,9 +97,12 @@ pub async fn import(State(server): State<Server>, request: Request<Body>) -> Res
     let mut reader = SyncIoBridge::new(StreamReader::new(Box::pin(stream)));
     let progress_lines = lines.clone();
     let task = coracle_containment::spawn_blocking(move || {
-        let result = images.import(&mut reader, &move |progress| {
-            send_progress(&progress_lines, &progress);
-        });
+        let progress = move |progress: Progress| send_progress(&progress_lines, &progress);
+        let result = if is_replaceable {
+            images.import_replaceable(&mut reader, &progress)
+        } else {
+            images.import(&mut reader, &progress)
+        };
         (result, reader.into_inner())
     });
     coracle_containment::spawn(async move {
