@@ -188,7 +188,7 @@ impl NodeImages<'_> {
                 let file = tokio::fs::File::open(self.site.path(archive)).await?;
                 self.post(
                     &image.name,
-                    "/import",
+                    "/import?replaceable=true",
                     Body::from_stream(ReaderStream::new(file)),
                 )
                 .await?;

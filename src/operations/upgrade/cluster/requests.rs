@@ -84,7 +84,8 @@ impl ClusterUpgrade<'_> {
         // A descriptor of its own, which begins at the start of the file.
         let path = format!("/proc/self/fd/{}", payload.archive.as_raw_fd());
         let archive = tokio::fs::File::open(path).await?;
-        let request = Request::post(format!("{}/import", images_path(&node.name)))
+        let import = format!("{}/import?replaceable=true", images_path(&node.name));
+        let request = Request::post(import)
             .header(header::CONTENT_TYPE, "application/x-tar")
             .body(Body::from_stream(ReaderStream::new(archive)))?;
         let mut lines = Lines::new(self.client.request(request).await?.into_body());
