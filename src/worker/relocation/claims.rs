@@ -165,7 +165,8 @@ impl Places<'_> {
         let before = stored.map(|text| serde_json::from_slice(&text).unwrap_or(damaged));
 
         let choice = self.decide(before, is_old_recreated)?;
-        if before != Some(choice) {
+        // A directory that is in neither place may be on a disk that is not mounted yet.
+        if before != Some(choice) && (choice == Choice::Old || self.new.try_exists()?) {
             fs::create_dir_all(self.new.with_file_name(""))?;
             coracle_host::replace_durably(&choice_file(self.new), &serde_json::to_vec(&choice)?)?;
         }

@@ -79,6 +79,34 @@ impl Location {
             .find(|location| !location.is_at(data_dir)))
     }
 
+    /// For a `data_dir` without a record: a directory beside it that has one of its claims, and that no node is known to have left.
+    pub fn of_same_claims(data_dir: &Path) -> io::Result<Option<Location>> {
+        let claims = claims::list(data_dir)?;
+        // Pods that have used another place are found by `of_running_pods`.
+        if claims
+            .iter()
+            .any(|claim| claims::is_mounted(claim).unwrap_or(true))
+        {
+            return Ok(None);
+        }
+
+        let has_left = |other: &Path| !matches!(other.join(MOVED_FILE).try_exists(), Ok(false));
+        let previous = |other: PathBuf| {
+            let shares_claim = claims.iter().any(|claim| other.join(claim).is_dir());
+            if !shares_claim || has_left(&other) {
+                return None;
+            }
+            // A spare copy has the record of its original.
+            let recorded = read::<Location>(&other.join(FILE)).ok()??;
+            recorded.is_recorded_in(&other).then_some(recorded)
+        };
+
+        let places = [data_dir.to_owned(), data_dir.canonicalize()?];
+        let parents = places.iter().filter_map(|place| place.parent());
+        let beside = parents.flat_map(|parent| parent.read_dir().into_iter().flatten().flatten());
+        Ok(beside.map(|entry| entry.path()).find_map(previous))
+    }
+
     pub fn is_recorded(data_dir: &Path) -> io::Result<bool> {
         Ok(read::<Location>(&data_dir.join(FILE))?.is_some())
     }
@@ -119,6 +147,19 @@ pub fn record(data_dir: &Path) -> io::Result<()> {
     }
     coracle_host::remove_if_present(data_dir.join(MOVED_FILE))?;
     mirror::write(&file, &serde_json::to_vec_pretty(&here)?).map_err(at(&file))
+}
+
+/// Call it when a node starts without a record, and has found no previous directory. Damage may have hidden one.
+pub fn note_damage(data_dir: &Path) -> io::Result<()> {
+    let file = data_dir.join(FILE);
+    if !mirror::list(data_dir)?.contains(&file) || claims::list(data_dir)?.is_empty() {
+        return Ok(());
+    }
+    let predicate = format!(
+        "cannot tell whether its data directory has moved, because {} was damaged: if it has, the previous one may have newer data of its claims",
+        file.display()
+    );
+    notes::add(data_dir, "damaged-record", &predicate)
 }
 
 /// Tells the old directory where the node has gone.

@@ -29,7 +29,7 @@ pub fn conflict(data_dir: &Path) -> io::Result<Option<HostProblem>> {
     Ok(Some(HostProblem {
         predicate: String::from_utf8_lossy(&std::fs::read(&first)?).into_owned(),
         remedy: format!(
-            "both are kept; take what you need from the one that is not in use, and then remove {} on that node",
+            "nothing was deleted; take what you need from the place that is not in use, and then remove {} on that node",
             first.display()
         ),
         is_urgent: true,

@@ -186,3 +186,38 @@ fn a_node_starts_in_no_unfinished_copy_and_below_no_missing_disk() {
             .all(|place| notes::conflict(place).unwrap().is_some())
     );
 }
+
+#[test]
+fn a_move_without_its_record_is_found_by_the_claims_or_reported() {
+    let root = tempfile::tempdir().unwrap();
+    let [card, ssd, spare] = ["card", "ssd", "spare"].map(|name| root.path().join(name));
+    write_at(&card.join("storage/pvc-1_n_c/f"), "rows", 1);
+    location::record(&card).unwrap();
+    for copy in [&ssd, &spare] {
+        tree::copy(&card, copy, &mut |_| {}).unwrap();
+    }
+    for name in ["location.json", ".location.json.copy"] {
+        fs::write(ssd.join(name), "damaged").unwrap();
+    }
+    assert!(!Location::is_recorded(&ssd).unwrap());
+    let found = Location::of_same_claims(&ssd).unwrap();
+    assert_eq!(found, Some(Location::of(&card).unwrap()));
+
+    location::retire(&card, &ssd, false).unwrap();
+    assert_eq!(Location::of_same_claims(&ssd).unwrap(), None);
+    location::note_damage(&ssd).unwrap();
+    assert!(notes::conflict(&ssd).unwrap().is_some());
+
+    // An earlier release has written no record.
+    coracle_host::mirror::remove(&spare.join("location.json")).unwrap();
+    location::note_damage(&spare).unwrap();
+    assert!(notes::conflict(&spare).unwrap().is_none());
+}
+
+#[test]
+fn a_claim_on_a_late_disk_still_follows() {
+    let claim = Claim::new();
+    assert_eq!(claim.open(false), (String::new(), false, false));
+    write_at(&claim.old.join("f"), "rows", 1);
+    assert_eq!(claim.open(false), ("rows".to_owned(), false, false));
+}

@@ -25,11 +25,7 @@ pub fn complete(data_dir: &Path, run_dir: Option<&Path>) -> Result<(), anyhow::E
     let _lock = lock_directory(data_dir)?;
     let record = HostRecord::read(data_dir).unwrap_or_default();
     let before = match &record {
-        Some(record) if !Location::is_recorded(data_dir)? => {
-            let volumes =
-                coracle_host::processes::children(coracle_volumes::PROCESS_VERB, &record.run_dir);
-            Location::of_running_pods(data_dir, &volumes.collect::<Vec<_>>())?
-        }
+        Some(record) if !Location::is_recorded(data_dir)? => find_unrecorded(data_dir, record)?,
         _ => Location::before_move(data_dir)?,
     };
     let Some(before) = before else {
@@ -80,6 +76,19 @@ pub fn complete(data_dir: &Path, run_dir: Option<&Path>) -> Result<(), anyhow::E
         tracing::warn!("cannot record the move: {error}");
     }
     Ok(())
+}
+
+/// The previous place of a data directory whose record of that is missing or damaged.
+fn find_unrecorded(data_dir: &Path, record: &HostRecord) -> io::Result<Option<Location>> {
+    let volumes = coracle_host::processes::children(coracle_volumes::PROCESS_VERB, &record.run_dir);
+    let mut before = Location::of_running_pods(data_dir, &volumes.collect::<Vec<_>>())?;
+    if before.is_none() {
+        before = Location::of_same_claims(data_dir)?;
+    }
+    if before.is_none() {
+        location::note_damage(data_dir)?;
+    }
+    Ok(before)
 }
 
 struct OldDirectory {
