@@ -6,15 +6,23 @@ use crate::containers::images::{PullDecision, pull_decision};
 use crate::events::Kind;
 use crate::now_ms;
 use crate::pod::record::Blocked;
-use crate::pod::state::{Volumes, containers};
+use crate::pod::state::{PodFailure, Volumes, containers};
 use crate::spec::volumes::{Plan, used_volumes};
-use crate::volumes::{self, Ownership, VolumePath};
+use crate::volumes::claim_pause::is_backup;
+use crate::volumes::{self, Ownership, VolumeError, VolumePath};
 use crate::worker::Worker;
 use coracle_image::{Image, ImageConfig};
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
+
+/// The reason of a pod whose local claim has lost its directory.
+const CLAIM_MISSING: &str = "LocalVolumeMissing";
+/// Such a pod starts within this time after its directory is back.
+const CLAIM_MISSING_RETRY_MS: i64 = 10_000;
+/// Its event is repeated every ten minutes.
+const CLAIM_MISSING_RETRIES_PER_EVENT: u32 = 60;
 
 /// Why a volume was not set up.
 pub struct Failure {
@@ -23,6 +31,8 @@ pub struct Failure {
     pub message: String,
     /// The pod is above a limit of the node's memory.
     pub is_too_large: bool,
+    /// A local claim has lost its directory.
+    pub is_claim_missing: bool,
 }
 
 impl Failure {
@@ -31,7 +41,29 @@ impl Failure {
             volume: volume.to_owned(),
             message: why.to_string(),
             is_too_large: false,
+            is_claim_missing: false,
         }
+    }
+
+    fn of_creation(volume: &str, error: &VolumeError) -> Failure {
+        Failure {
+            is_claim_missing: matches!(error, VolumeError::ClaimMissing { .. }),
+            ..Failure::new(volume, error)
+        }
+    }
+
+    /// The reason for the status of the first container. Other failures of volumes only have an event, as in upstream.
+    fn blocked(&self) -> Option<Blocked> {
+        let reason = if self.is_claim_missing {
+            CLAIM_MISSING
+        } else {
+            self.is_too_large.then_some("CreateContainerConfigError")?
+        };
+        Some(Blocked {
+            reason,
+            message: self.message.clone(),
+            retry_ms: 0,
+        })
     }
 
     pub fn of_all(why: impl Display) -> Failure {
@@ -71,12 +103,7 @@ impl Worker {
             return;
         }
         let created = self.create_volumes().await;
-        self.show_too_large(
-            created
-                .as_ref()
-                .err()
-                .filter(|failure| failure.is_too_large),
-        );
+        self.show_blocked(created.as_ref().err().and_then(Failure::blocked));
         match created {
             Ok(()) => self.state.volumes = Volumes::Ready,
             Err(failure) => {
@@ -87,6 +114,9 @@ impl Worker {
                     Volumes::Retry { failures, .. } => failures + 1,
                     _ => 0,
                 };
+                if failure.is_claim_missing {
+                    return self.wait_for_directory(failure, failures);
+                }
                 self.state.volumes = Volumes::Retry {
                     at_ms: now_ms() + retry_ms(failures),
                     failures,
@@ -96,18 +126,34 @@ impl Worker {
         }
     }
 
-    /// Shows in the status of the first container why the pod does not start. Other failures of volumes only have an
-    /// event, as in upstream.
-    fn show_too_large(&mut self, failure: Option<&Failure>) {
+    fn wait_for_directory(&mut self, failure: Failure, failures: u32) {
+        self.state.volumes = Volumes::Retry {
+            at_ms: now_ms() + retry_ms(failures).min(CLAIM_MISSING_RETRY_MS),
+            failures,
+        };
+        let was_reported = self.claim_polls % CLAIM_MISSING_RETRIES_PER_EVENT > 0;
+        self.claim_polls = self.claim_polls.wrapping_add(1);
+        if !was_reported {
+            self.record_mount_failure(&failure);
+            self.ctx.local_volumes.check_now();
+        }
+
+        // A backup that waited would hide its failure for a day, and then save whatever took the directory's place.
+        if is_backup(&self.pod) {
+            self.state.failure.get_or_insert(PodFailure {
+                reason: CLAIM_MISSING.to_owned(),
+                message: failure.message,
+            });
+        }
+    }
+
+    /// Shows in the status of the first container why the pod does not start.
+    fn show_blocked(&mut self, blocked: Option<Blocked>) {
         let first = containers(&self.pod).next();
         if let Some(record) =
             first.and_then(|(_, first)| self.state.containers.get_mut(&first.name))
         {
-            record.blocked = failure.map(|failure| Blocked {
-                reason: "CreateContainerConfigError",
-                message: failure.message.clone(),
-                retry_ms: 0,
-            });
+            record.blocked = blocked;
         }
     }
 
@@ -166,7 +212,7 @@ impl Worker {
                 }
                 let at = on_disk.join(name);
                 let mut path = volumes::create(plan, &at, &in_memory.join(name), &ownership)
-                    .map_err(|e| Failure::new(name, e))?;
+                    .map_err(|e| Failure::of_creation(name, &e))?;
                 if let Some(image) = images.get(name) {
                     path.layers = store
                         .root_fs(image, &at)

@@ -4,7 +4,7 @@ use super::{moves, orphans};
 use crate::Context;
 use crate::volumes::location::recorded_path;
 use crate::volumes::provisioner::host_of;
-use crate::volumes::recreation::{loss_note, note_release, released_by};
+use crate::volumes::recreation::{accept_loss, loss_note, note_release, released_by, remedy};
 use coracle_client::informer::Event;
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
@@ -93,12 +93,8 @@ impl LocalVolume {
         let file = match std::fs::metadata(&self.path) {
             Ok(file) => FileId::of(&file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return problem(
-                    "is gone".to_owned(),
-                    format!(
-                        "mount its disk or put the directory back; otherwise {restore}, or delete the claim"
-                    ),
-                );
+                let remedy = remedy(&self.namespace, &self.claim);
+                return problem("is gone".to_owned(), remedy);
             }
             Err(error) => {
                 return problem(
@@ -124,12 +120,10 @@ impl LocalVolume {
                 );
             }
         };
-        if let Some(note) =
-            loss_note(&self.path).filter(|note| !matches!(note.try_exists(), Ok(false)))
-        {
+        if loss_note(&self.path).is_some_and(|note| !matches!(note.try_exists(), Ok(false))) {
             let remedy = format!(
-                "{restore}; to go on with the directory as it is, remove {} on that node",
-                note.display()
+                "{restore}, or go on with the directory as it is with `coracle volume accept-damage {} -n {}`",
+                self.claim, self.namespace
             );
             return problem(state.to_owned(), remedy);
         }
@@ -203,6 +197,28 @@ impl LocalVolumes {
             (_, None) => {}
         }
         self.changed.notify_one();
+    }
+
+    pub fn check_now(&self) {
+        self.changed.notify_one();
+    }
+
+    /// Accepts the loss of the bound volume with this name. Returns whether there was one.
+    pub async fn accept_loss(&self, ctx: &Context, name: &str) -> io::Result<bool> {
+        let volume = self.by_name.lock().get(name).cloned();
+        let Some(volume) = volume.filter(|volume| !volume.is_kept) else {
+            let words = format!("this node has no bound local volume {name}");
+            return Err(io::Error::other(words));
+        };
+        let path = if volume.may_move {
+            ctx.claim_locator.locate(&volume.path).await?
+        } else {
+            volume.path
+        };
+
+        let accepted = coracle_containment::spawn_blocking(move || accept_loss(&path)).await?;
+        self.check_now();
+        accepted
     }
 
     pub(super) fn has(&self, path: &Path) -> bool {
@@ -312,10 +328,16 @@ mod tests {
 
         fs::remove_dir(&path).unwrap();
         fs::remove_dir(root.path().join("storage")).unwrap();
-        crate::volumes::host_path::prepare(&path, "DirectoryOrCreate").unwrap();
-        assert!(check("c").contains("empty directory"));
-        fs::remove_file(loss_note(&path).unwrap()).unwrap();
+        assert!(check("c").contains("is gone"));
+        assert!(accept_loss(&path).unwrap());
         assert_eq!(check("c"), "");
+
+        // Version 0.4.0 has made the directory again.
+        fs::write(loss_note(&path).unwrap(), "").unwrap();
+        assert!(check("c").contains("empty directory"));
+        assert!(accept_loss(&path).unwrap());
+        assert_eq!(check("c"), "");
+        assert!(!accept_loss(&path).unwrap());
 
         // A person has given a kept volume to this claim. Then a snapshot brings back a binding that had ended.
         for (uid, is_outdated) in [("0", false), ("1", true)] {

@@ -63,7 +63,7 @@ pub fn offer(lost: &Path, orphans: &mut Vec<PathBuf>, problem: HostProblem) -> H
             list(&candidates)
         ),
         remedy: format!(
-            "to use that data, run `d={lost}; mkdir -p $d && mv -T $d $d.old && mv -T {} $d && rm -f {}` as root on that \
+            "to use that data, run `d={lost}; (test ! -e $d || mv -T $d $d.old) && mv -T {} $d && rm -f {}` as root on that \
              node, and delete the claim's pods; or {}",
             first.display(),
             note.display(),

@@ -469,6 +469,10 @@ pub fn variables(
         let token = crate::volumes::recreation::token(directory)?;
         variables.extend(token.map(|token| format!("VOLUME_RECREATED={token}")));
     }
+    if places.values().any(|place| place.is_stand_in) {
+        let token = crate::volumes::recreation::MISSING;
+        variables.push(format!("VOLUME_RECREATED={token}"));
+    }
 
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     for claim in claims(pod) {

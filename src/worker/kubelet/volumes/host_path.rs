@@ -1,6 +1,5 @@
 //! `hostPath` volumes: checks that the path has the expected type.
 
-use super::provisioner::is_claim_directory;
 use super::{VolumeError, disk};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -11,11 +10,7 @@ pub fn prepare(path: &Path, kind: &str) -> Result<PathBuf, VolumeError> {
     use std::os::unix::fs::FileTypeExt;
     match kind {
         "DirectoryOrCreate" if !path.exists() => {
-            super::recreation::note_loss(path).map_err(disk("note the loss of", path))?;
             fs::create_dir_all(path).map_err(disk("create", path))?;
-            if is_claim_directory(path) {
-                super::recreation::mark(path);
-            }
             fs::set_permissions(path, fs::Permissions::from_mode(0o755))
                 .map_err(disk("set the mode of", path))?;
         }

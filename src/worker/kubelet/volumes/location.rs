@@ -51,7 +51,10 @@ impl Locator {
         let data_dir = self.storage.with_file_name("");
         let choosing = coracle_containment::spawn_blocking(move || {
             let path = choose(&old, &new, &data_dir)?;
-            chosen.insert(old, path.clone());
+            // A missing directory may still come back in either place.
+            if path.try_exists()? {
+                chosen.insert(old, path.clone());
+            }
             Ok(path)
         });
         choosing.await?

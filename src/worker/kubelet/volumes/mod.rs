@@ -66,6 +66,12 @@ pub enum VolumeError {
         "this node has no huge pages of {0} bytes; reserve some with hugepages= on the kernel's command line, or choose another medium"
     )]
     NoHugePages(u64),
+    #[error("the directory of claim {claim} is gone: {path}; {remedy}")]
+    ClaimMissing {
+        claim: String,
+        path: String,
+        remedy: String,
+    },
     #[error("path {0:?} does not exist")]
     NoLocal(String),
     #[error("{0}")]
@@ -109,6 +115,8 @@ pub struct VolumePath {
     pub is_remote: bool,
     /// A block device (`volumeMode: Block`).
     pub is_block: bool,
+    /// It is an empty directory in place of a claim's missing one.
+    pub is_stand_in: bool,
 }
 
 /// Creates or finds one volume and updates its files. Does not handle images and volumes of CSI drivers.
@@ -136,6 +144,27 @@ pub fn create(
             kind,
             read_only,
         } => (host_path::prepare(Path::new(path), kind)?, *read_only),
+        Plan::LocalClaim {
+            path,
+            namespace,
+            claim,
+            read_only,
+            is_inspection,
+        } => {
+            let directory = PathBuf::from(path);
+            let exists = directory.try_exists();
+            if exists.map_err(disk("look at", &directory))? {
+                (host_path::prepare(&directory, "Directory")?, *read_only)
+            } else if *is_inspection {
+                return stand_in(on_disk);
+            } else {
+                return Err(VolumeError::ClaimMissing {
+                    claim: claim.clone(),
+                    path: path.clone(),
+                    remedy: recreation::remedy(namespace, claim),
+                });
+            }
+        }
         Plan::Local { path, read_only } => {
             let path = PathBuf::from(path);
             if fs::metadata(&path).is_err() {
@@ -162,6 +191,17 @@ pub fn create(
         read_only,
         is_remote: matches!(plan, Plan::Nfs(_)),
         is_block: false,
+        is_stand_in: false,
+    })
+}
+
+fn stand_in(path: &Path) -> Result<VolumePath, VolumeError> {
+    create_dir(path, 0o755)?;
+    Ok(VolumePath {
+        path: path.to_owned(),
+        read_only: true,
+        is_stand_in: true,
+        ..VolumePath::default()
     })
 }
 

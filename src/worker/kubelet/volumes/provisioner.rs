@@ -188,10 +188,7 @@ async fn create(ctx: &Context, root: &Path, claim: &PersistentVolumeClaim) -> Re
     };
     let directory = root.join(directory_name(claim));
     let path = directory.clone();
-    let result = coracle_containment::spawn_blocking(move || {
-        std::fs::create_dir_all(&path)?;
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(MODE))
-    });
+    let result = coracle_containment::spawn_blocking(move || create_directory(&path));
     if let Err(error) = result.await.map_err(|e| e.to_string())? {
         let why = format!("cannot create {}: {error}", directory.display());
         reject(ctx, claim, &why);
@@ -207,6 +204,16 @@ async fn create(ctx: &Context, root: &Path, claim: &PersistentVolumeClaim) -> Re
         Err(error) if error.code() == Some(409) => Ok(()),
         Err(error) => Err(error.to_string()),
     }
+}
+
+/// Durably, because a claim whose directory a power cut has undone would count as lost.
+pub(super) fn create_directory(path: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(path)?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(MODE))?;
+
+    // Its parent may be new too.
+    let mut directories = path.ancestors().take(3);
+    directories.try_for_each(|directory| std::fs::File::open(directory)?.sync_all())
 }
 
 /// Records an event on the claim.
@@ -282,6 +289,7 @@ fn volume(
             "storageClassName": spec.storage_class_name,
             "persistentVolumeReclaimPolicy": class.reclaim_policy,
             "volumeMode": "Filesystem",
+            // The type applies only to ephemeral volumes, which may start empty again.
             "hostPath": {"path": directory, "type": "DirectoryOrCreate"},
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [
                 {"key": HOST_LABEL, "operator": "In", "values": [node_name]}]}]}},

@@ -1,9 +1,9 @@
-//! Marks the directory of a local claim that was lost and made again, so that backups can tell it from the original.
+//! Makes the lost directory of a local claim again on a person's word, and marks it, so that backups can tell it from the original.
 //!
 //! The mark is an extended attribute of the namespace `trusted`. It moves with the directory, and ordinary containers neither see
 //! nor copy it.
 
-use super::provisioner::is_claim_directory;
+use super::provisioner::{create_directory, is_claim_directory};
 use coracle_image::xattr;
 use nix::errno::Errno;
 use std::ffi::CStr;
@@ -14,21 +14,39 @@ use std::path::{Path, PathBuf};
 const ATTRIBUTE: &CStr = c"trusted.coracle.recreated";
 /// The token of a volume that its claim had given up.
 pub const OUTDATED: &str = "replaced";
+/// The token of a claim that has no directory.
+pub const MISSING: &str = "missing";
 
-/// The file beside a claim's directory that keeps its loss in `coracle status`, until a person removes it. It is empty,
-/// unless [`note_release`] has written it.
+/// The file beside a claim's directory that keeps its loss in `coracle status`, until a person accepts it. [`note_release`]
+/// writes it. An empty one is from a version up to 0.4.0, which has made the directory again by itself.
 pub fn loss_note(directory: &Path) -> Option<PathBuf> {
     let (volume, _) = directory.file_name()?.to_str()?.split_once('_')?;
     is_claim_directory(directory).then(|| directory.with_file_name(format!(".lost-{volume}")))
 }
 
-/// Call it before the directory is made again, so that a crash cannot hide the loss.
-pub fn note_loss(directory: &Path) -> io::Result<()> {
-    let Some(note) = loss_note(directory) else {
-        return Ok(());
-    };
-    std::fs::create_dir_all(directory.with_file_name(""))?;
-    coracle_host::replace_durably(&note, b"")
+/// What helps a claim whose directory is gone.
+pub fn remedy(namespace: &str, claim: &str) -> String {
+    format!(
+        "mount its disk, restore it with `coracle volume restore {claim} -n {namespace} --replace`, or start empty with \
+         `coracle volume accept-damage {claim} -n {namespace}`"
+    )
+}
+
+/// Lets a claim go on with its directory as it is, or with an empty one. Returns whether there was a loss.
+pub fn accept_loss(directory: &Path) -> io::Result<bool> {
+    let mut was_lost = !directory.try_exists()?;
+    if was_lost {
+        create_directory(directory)?;
+        mark(directory);
+    }
+
+    if let Some(note) = loss_note(directory)
+        && note.try_exists()?
+    {
+        std::fs::remove_file(note)?;
+        was_lost = true;
+    }
+    Ok(was_lost)
 }
 
 /// Notes that the claim with this UID has given the directory up. Only a restored snapshot can bind the two again.
@@ -53,7 +71,7 @@ pub fn released_by(directory: &Path) -> io::Result<Option<String>> {
 }
 
 /// The pod starts also without the mark. Backups then notice only that the directory is empty.
-pub fn mark(directory: &Path) {
+fn mark(directory: &Path) {
     let token = format!("{:08x}", rand::random::<u32>());
     let marked =
         File::open(directory).and_then(|file| Ok(xattr::set(&file, ATTRIBUTE, token.as_bytes())?));

@@ -91,7 +91,7 @@ pub struct Worker {
     host_changes: Option<u32>,
     /// Failed attempts to unmount the volumes of storage drivers, for the back-off.
     pub(super) unmount_failures: u32,
-    /// How often it has found an exclusive claim in use.
+    /// How often it has found an exclusive claim in use, or a claim's directory missing.
     pub(super) claim_polls: u32,
 }
 

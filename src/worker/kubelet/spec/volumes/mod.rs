@@ -19,6 +19,7 @@ pub use references::{
 pub use trust_bundles::{BundleQuery, trust_bundles};
 
 use super::{ConfigError, NodeInfo, Sources};
+use coracle_object::storage::{INSPECTS_VOLUME, LOCAL_PATH_PROVISIONER, PROVISIONED_BY};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Volume};
 use std::collections::BTreeMap;
 
@@ -51,6 +52,15 @@ pub enum Plan {
         path: String,
         kind: String,
         read_only: bool,
+    },
+    /// A directory of our provisioner. It is never created here, whatever the type of its `hostPath` says.
+    LocalClaim {
+        path: String,
+        namespace: String,
+        claim: String,
+        read_only: bool,
+        /// The pod only compares the claim with its backups, so an empty directory can stand in for a missing one.
+        is_inspection: bool,
     },
     /// An existing directory whose group is changed to `fsGroup`.
     Local {
@@ -110,7 +120,8 @@ pub fn plan(pod: &Pod, volume: &Volume, found: &VolumeSources) -> Result<Plan, C
             .as_ref()
             .is_some_and(|claim| claim.read_only == Some(true));
         return match found.claims.get(&volume.name) {
-            Some(Ok(persistent)) => persistent_plan(persistent, read_only),
+            Some(Ok(persistent)) => local_claim_plan(pod, volume, persistent)
+                .map_or_else(|| persistent_plan(persistent, read_only), Ok),
             Some(Err(why)) => Err(ConfigError(why.clone())),
             None => Err(ConfigError("its claim was not read".to_string())),
         };
@@ -140,6 +151,26 @@ pub fn holds_files(volume: &Volume) -> bool {
         || volume.secret.is_some()
         || volume.downward_api.is_some()
         || volume.projected.is_some()
+}
+
+/// `None` for the volumes of other provisioners, and for ephemeral ones, which may start empty again.
+fn local_claim_plan(pod: &Pod, volume: &Volume, persistent: &PersistentVolume) -> Option<Plan> {
+    let source = volume.persistent_volume_claim.as_ref()?;
+    let host = persistent.spec.as_ref()?.host_path.as_ref()?;
+    let provisioner = persistent
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(PROVISIONED_BY)?;
+    let annotations = pod.metadata.annotations.as_ref();
+
+    (provisioner == LOCAL_PATH_PROVISIONER).then(|| Plan::LocalClaim {
+        path: host.path.clone(),
+        namespace: pod.metadata.namespace.clone().unwrap_or_default(),
+        claim: source.claim_name.clone(),
+        read_only: source.read_only == Some(true),
+        is_inspection: annotations.is_some_and(|all| all.contains_key(INSPECTS_VOLUME)),
+    })
 }
 
 fn persistent_plan(persistent: &PersistentVolume, read_only: bool) -> Result<Plan, ConfigError> {
