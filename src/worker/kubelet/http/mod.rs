@@ -4,6 +4,7 @@
 //! Errors are `Status` objects with upstream's messages, so that the API server can return them unchanged.
 
 mod board;
+mod claims;
 mod host_logs;
 mod images;
 mod info;
@@ -58,6 +59,7 @@ pub fn router(ctx: Arc<Context>, pods: Arc<Pods>, stats: Arc<Stats>) -> Router {
         .route("/images", get(images::list).delete(images::remove))
         .route("/images/pull", post(images::pull))
         .route("/images/import", post(images::import))
+        .route("/volumes/{volume}/accept-loss", post(claims::accept_loss))
         .route("/network/ping", get(ping::echo))
         .route("/network/listeners", get(info::listeners))
         .route("/pods", get(info::pods))
