@@ -3,7 +3,7 @@
 #
 #   sudo ./install.sh                      install or update; restarts the node if it was running
 #   sudo ./install.sh --start              … and start the node, now and at each boot
-#   sudo ./install.sh --uninstall [--yes]  remove the node and all its data from this machine
+#   sudo ./install.sh --uninstall          remove the node and all its data; a script adds --yes --destroy-volumes
 set -eu
 cd "$(dirname "$0")"
 say() { echo "install: $*"; }

@@ -224,7 +224,7 @@ fn a_volume_outlives_its_board_and_its_card() {
         .must_fail_with("no current copy but that on");
     site.on_node(2, &["reset", "--force"])
         .must_fail_with("claim default/data-db-0")
-        .must_fail_with("use --destroy-volumes");
+        .must_fail_with("Confirm with --destroy-volumes");
     site.lab.plug(1, true);
     site.await_current(&[1, 2]);
     site.await_rows_on(2);
@@ -412,7 +412,7 @@ fn a_stopped_node_is_reset_only_while_its_partner_answers() {
         site.lab.nodes[node].stop();
     }
     site.on_node(2, &["reset", "--yes"])
-        .must_fail_with("use --destroy-volumes");
+        .must_fail_with("Confirm with --destroy-volumes");
 
     site.lab.nodes[1].up_unready();
     assert!(eventually(|| site.on_node(2, &["reset", "--yes"]).ok));
@@ -420,5 +420,5 @@ fn a_stopped_node_is_reset_only_while_its_partner_answers() {
     // The record still lists the copy that is gone.
     site.lab.nodes[1].stop();
     site.on_node(1, &["reset", "--yes"])
-        .must_fail_with("use --destroy-volumes");
+        .must_fail_with("Confirm with --destroy-volumes");
 }

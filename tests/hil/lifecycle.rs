@@ -36,7 +36,7 @@ fn install(lab: &Lab, number: usize) -> String {
     let board = &lab.boards[number];
     // Only with `HIL_RESET`.
     if board.is_node() {
-        board.output_of("coracle reset --force");
+        board.output_of("coracle reset --force --destroy-volumes");
     }
     board.output_of("traces > before");
     board.send(&package(&board.arch), "package.tar.gz");
@@ -105,7 +105,7 @@ fn report(lab: &Lab, number: usize) -> String {
 
 fn uninstall(lab: &Lab, number: usize) -> String {
     let board = &lab.boards[number];
-    board.output_of("package/install.sh --uninstall --yes");
+    board.output_of("package/install.sh --uninstall --yes --destroy-volumes");
     let left = board
         .output_of("rm -f /var/log/coracle.log; traces > after; grep -vxF -f before after || true");
     assert!(left.is_empty(), "left behind:\n{left}");

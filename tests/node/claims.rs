@@ -84,12 +84,38 @@ fn the_default_class_makes_a_volume() {
             .replace("; sleep 3600", ""),
     );
     assert_eq!(content, "kept\n");
-    // A claim in use stays until its pod is gone. Then its volume is deleted with the data.
+    node.coracle(&["node", "remove", &node.name])
+        .must_fail_with("claim pvc-default/data is local")
+        .must_fail_with("Confirm with --destroy-volumes");
+
+    // Without its directory, a pod waits until a person accepts the loss.
+    coracle_host::remove_dir_all(&path).unwrap();
     apply(
         &node,
         "pvc-default",
         &user("holds", "Always", "sleep 3600", "data"),
     );
+    let reason = "{.status.containerStatuses[0].state.waiting.reason}";
+    node.wait_for("pvc-default", "pod/holds", reason, "LocalVolumeMissing");
+    let backup = user("saves", "Never", "true", "data").replace(
+        "labels:",
+        "annotations: {coracle.dev/pausing-container: main}, labels:",
+    );
+    apply(&node, "pvc-default", &backup);
+    node.wait_for(
+        "pvc-default",
+        "pod/saves",
+        "{.status.reason}",
+        "LocalVolumeMissing",
+    );
+    node.kubectl(&["-n", "pvc-default", "delete", "pod", "saves"])
+        .must();
+    assert!(!std::path::Path::new(&path).exists());
+    let accept = ["volume", "accept-damage", "data", "-n", "pvc-default"];
+    wait_for_output(|| node.coracle(&["status"]), &[&accept.join(" ")]);
+    node.coracle(&accept).must_say("without the lost data");
+
+    // A claim in use stays until its pod is gone. Then its volume is deleted with the data.
     node.wait_for("pvc-default", "pod/holds", "{.status.phase}", "Running");
     node.kubectl(&["-n", "pvc-default", "delete", "pvc", "data", "--wait=false"])
         .must();

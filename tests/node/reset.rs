@@ -104,6 +104,16 @@ fn reset_leaves_no_difference() {
     }
     // After SIGKILL the node has cleaned up nothing itself.
     node.kill_hard();
+
+    let claim = node.data_dir().join("storage/pvc-1_shop_data");
+    std::fs::create_dir_all(&claim).unwrap();
+    run(Command::new(program())
+        .args(["reset", "--yes", "--data-dir"])
+        .arg(node.data_dir()))
+    .must_fail_with("claim shop/data is local")
+    .must_fail_with("Confirm with --destroy-volumes");
+    assert!(claim.exists());
+
     node.reset().must();
     assert_eq!(host_resources(&node), Vec::<String>::new());
     // A second reset has nothing to do and succeeds.

@@ -1,6 +1,7 @@
 //! `coracle node remove`.
 
 use super::{MEMBERS_PATH, find, replace_authority, text};
+use crate::admin::volume::losses;
 use anyhow::Context;
 use coracle_client::DeleteParams;
 use coracle_hub::secrets::{HUB_KEY, SITE_KEY};
@@ -22,7 +23,7 @@ pub struct RemoveArgs {
     /// existing kubeconfigs and join tokens then stop working.
     #[arg(long)]
     stolen: bool,
-    /// Remove it although a replicated volume has no current copy on another ready node.
+    /// Remove it although it has local claims, or the last current copy of a replicated volume.
     #[arg(long)]
     destroy_volumes: bool,
 }
@@ -30,16 +31,21 @@ pub struct RemoveArgs {
 pub async fn run(args: RemoveArgs, session: &Session) -> Outcome {
     let (client, typed) = (&session.client, args.node.as_str());
     let member = find(session, typed).await;
-    // `coracle reset` on that node trusts a complete check, or the decision to do without it.
+    let name = member
+        .as_ref()
+        .map_or_else(|_| typed.to_owned(), |member| text(member, "name"));
+    let cached = client.clone().with_cached_reads();
+
+    // `coracle reset` on that node trusts a complete check of its replicated copies, or the decision to do without it.
     let mut is_released = args.destroy_volumes;
+    let mut lost = Ok(Vec::new());
     // A stolen board must lose its access at once.
-    if !args.destroy_volumes && !args.stolen {
-        let name = member
-            .as_ref()
-            .map_or_else(|_| typed.to_owned(), |member| text(member, "name"));
-        let client = client.clone().with_cached_reads();
-        is_released = crate::admin::volume::check_removal(&client, &name).await?;
+    if args.destroy_volumes || args.stolen {
+        lost = losses::of_volumes(&cached, &name).await;
+    } else {
+        is_released = losses::check_removal(&cached, &name).await?;
     }
+
     let key = match member {
         Ok(member) => Some(text(&member, "key")),
         // An agent that is offline still has a Node object with its key.
@@ -63,6 +69,18 @@ pub async fn run(args: RemoveArgs, session: &Session) -> Outcome {
         json!({"name": typed})
     };
     print!("{}", removal_text(&removed));
+    match lost {
+        Ok(lost) if lost.is_empty() => {}
+        Ok(lost) => {
+            println!(
+                "Only that node had this data. `coracle volume restore --all` brings back what has backups."
+            );
+            for loss in lost {
+                println!("  {loss}");
+            }
+        }
+        Err(error) => eprintln!("note: cannot list its claims: {error:#}"),
+    }
     if args.stolen && boolean(&removed, "/heldKeys") {
         let replaced = replace_authority::replace_authority(session).await;
         replaced.context(

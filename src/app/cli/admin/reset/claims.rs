@@ -1,5 +1,6 @@
-//! Names the claims whose data a reset deletes, and guards the last copies of replicated ones.
+//! Names the claims whose data a reset deletes, and finds those that have no other copy.
 
+use crate::admin::volume::losses::Loss;
 use coracle_node::membership::inquiry;
 use coracle_volumes::{StoredCopy, stored_copies};
 use std::path::Path;
@@ -39,19 +40,17 @@ impl Claims {
         }
     }
 
-    pub fn check_other_copies(&self) -> Result<(), anyhow::Error> {
-        let last: Vec<String> = self
-            .copies
-            .iter()
-            .filter(|copy| copy.may_be_last)
-            .map(name)
-            .collect();
-        anyhow::ensure!(
-            last.is_empty(),
-            "nothing was removed, because {} may have no current copy but this node's: reset the node while `coracle volume ls` shows another on a node that runs, or use --destroy-volumes",
-            last.join(" and ")
-        );
-        Ok(())
+    pub fn losses(&self) -> Vec<Loss> {
+        let local = self.local.iter().cloned();
+        let last = self.copies.iter().filter(|copy| copy.may_be_last);
+        let last = last.map(|copy| Loss::LastCopy {
+            name: name(copy),
+            node: "this node".to_owned(),
+        });
+        local
+            .map(|claim| Loss::Local { claim })
+            .chain(last)
+            .collect()
     }
 }
 

@@ -10,7 +10,8 @@ mod plugins;
 pub(crate) mod processes;
 mod report;
 
-use super::host;
+use super::volume::losses::{self, Loss};
+use super::{confirm, host};
 use anyhow::Context;
 use claims::Claims;
 use coracle_kubectl::{DATA_DIR, Outcome};
@@ -19,7 +20,6 @@ use coracle_network::Network;
 use coracle_node::data_dir::host_record::HostRecord;
 use coracle_runtime::Runtime;
 use report::Report;
-use std::io::{BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -28,10 +28,10 @@ pub struct ResetArgs {
     /// The node's run directory, if its data directory does not record it.
     #[arg(long, value_name = "DIR")]
     run_dir: Option<PathBuf>,
-    /// Do not ask for confirmation, and stop the node if it runs.
+    /// Stop the node if it runs, and ask for no confirmation but that of --destroy-volumes.
     #[arg(short = 'f', long, visible_alias = "yes", visible_short_alias = 'y')]
     force: bool,
-    /// Also if a replicated volume is not connected to a current copy on another node.
+    /// Also delete local claims, and replicated volumes that are not connected to a current copy on another node.
     #[arg(long)]
     destroy_volumes: bool,
 }
@@ -66,8 +66,14 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
     }
 
     let running = coracle_host::processes::node_processes(&data_dir);
+    if let Some(process) = running.first().filter(|_| !args.force) {
+        anyhow::bail!(
+            "the node is running (process {process}): stop it first, or use `coracle reset --force`"
+        );
+    }
+
     let live_record = record.as_ref().filter(|_| !running.is_empty());
-    match Claims::read(
+    let lost = match Claims::read(
         &data_dir,
         live_record.map(|record| record.run_dir.as_path()),
     ) {
@@ -79,24 +85,28 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
                     .await;
             }
             print!("{claims}");
-            if !args.destroy_volumes {
-                claims.check_other_copies()?;
-            }
+            claims.losses()
         }
-        Err(error) if args.destroy_volumes => eprintln!("note: cannot list the claims: {error}"),
-        Err(error) => {
-            anyhow::bail!("cannot list the claims: {error}; --destroy-volumes deletes them anyway")
+        Err(error) if args.destroy_volumes => {
+            eprintln!("note: cannot list the claims: {error}");
+            Vec::new()
         }
+        Err(error) => vec![Loss::Unknown {
+            what: "the claims".to_owned(),
+            why: error.to_string(),
+        }],
+    };
+
+    let consequence = format!(
+        "A reset deletes all pods, images and data in {}.",
+        data_dir.display()
+    );
+    if !args.destroy_volumes && !lost.is_empty() {
+        losses::confirm(&lost, &consequence)?;
+    } else if !args.force {
+        confirm::ask(&consequence, "--yes")?;
     }
 
-    if !args.force {
-        if let Some(process) = running.first() {
-            anyhow::bail!(
-                "the node is running (process {process}): stop it first, or use `coracle reset --force`"
-            );
-        }
-        confirm(&data_dir)?;
-    }
     let mut report = Report::default();
     for process in running {
         processes::stop(process).await?;
@@ -304,26 +314,6 @@ fn check_no_foreign_files(data_dir: &Path) -> Result<(), anyhow::Error> {
         entries.next().is_none(),
         "{} has files but no host.json, so it is not a node's directory; remove it by hand if you do not need it",
         data_dir.display()
-    );
-    Ok(())
-}
-
-fn confirm(data_dir: &Path) -> Result<(), anyhow::Error> {
-    anyhow::ensure!(
-        std::io::stdin().is_terminal(),
-        "reset removes all pods, images and data in {}: confirm with --yes",
-        data_dir.display()
-    );
-    eprint!(
-        "This removes all pods, images and data in {}. Continue? [y/N] ",
-        data_dir.display()
-    );
-    std::io::stderr().flush()?;
-    let mut answer = String::new();
-    std::io::Read::take(std::io::stdin().lock(), 16).read_line(&mut answer)?;
-    anyhow::ensure!(
-        matches!(answer.trim(), "y" | "Y" | "yes"),
-        "nothing was removed"
     );
     Ok(())
 }

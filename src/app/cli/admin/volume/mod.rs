@@ -2,6 +2,7 @@
 
 mod backup;
 pub(super) mod job;
+pub(super) mod losses;
 pub mod progress;
 mod recovery;
 mod repairs;
@@ -13,17 +14,16 @@ pub(super) mod search;
 
 use anyhow::Context;
 use clap::Subcommand;
-use coracle_client::{Client, ListParams, PatchType};
+use coracle_client::{Client, PatchType};
 use coracle_diagnosis::cluster::volume_states;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_kubectl::print::table::render;
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::FieldsMut;
-use coracle_records::generation;
 use coracle_replication::Record;
 use job::Objects;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -61,7 +61,8 @@ enum VolumeVerb {
     Adopt(recovery::AdoptArgs),
     /// Delete a copy that a node keeps, and that no volume has.
     Discard(recovery::KeptArgs),
-    /// Accept the loss of blocks that no copy has intact, which can then be read as they are, or repairs by e2fsck.
+    /// Accept a loss: blocks that no copy has intact, repairs by e2fsck, or a local claim's missing directory. The claim goes on
+    /// with what is left.
     AcceptDamage(Named),
 }
 
@@ -108,16 +109,7 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
             println!("The copies of {name} are being verified.");
         }
         VolumeVerb::AcceptDamage(Named { name }) => {
-            let session = client.connect()?;
-            change(&session, &name, |record| {
-                Ok(record.changed(|next| {
-                    next.has_lost_data = false;
-                    next.damage_acceptances += 1;
-                }))
-            })
-            .await?;
-            repairs::accept(&session, &name).await?;
-            println!("{name} no longer counts as damaged.");
+            Box::pin(accept_damage(&client.connect()?, &name)).await?;
         }
         VolumeVerb::Recover(args) => Box::pin(recovery::recover(args, client)).await?,
         VolumeVerb::Adopt(args) => Box::pin(recovery::adopt(&client.connect()?, args)).await?,
@@ -126,71 +118,23 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Refuses if data could be lost with this node. Only copies on ready nodes count, because others may be gone.
-///
-/// Returns whether the cluster knows all copies on that node. It cannot ask one that is off, and a restore forgets later volumes.
-pub async fn check_removal(client: &Client, node: &str) -> Result<bool, anyhow::Error> {
-    let ready = recovery::ready_nodes(client).await?;
-    let override_it = "or use --destroy-volumes";
-    for (volume, claim, record) in replicated(client).await? {
-        let record = record.map_err(|why| {
-            anyhow::anyhow!(
-                "the copies of volume {volume} are unknown, because {why}: mend that, {override_it}"
-            )
-        })?;
-        anyhow::ensure!(
-            !record.is_last_copy(node, |other| ready.contains(other)),
-            "claim {claim} has no current copy but that on {node}, or none on a ready node: wait until `coracle volume ls` shows another, {override_it}"
-        );
+async fn accept_damage(session: &Session, name: &str) -> Result<(), anyhow::Error> {
+    let volume_name = volume_name(session, name).await?;
+    let volume: PersistentVolume = session.client.get(None, &volume_name).await?;
+    if let Some(node) = losses::node_of_local(&volume) {
+        return losses::accept_local(&session.client, &node, &volume, name).await;
     }
 
-    if !ready.contains(node) {
-        return Ok(!was_restored(client).await?);
-    }
-    // A node that has just died still counts as ready, and must be removable. The removal leaves its files.
-    let kept = recovery::reported_copies(client, node).await;
-    if let Err(error) = &kept {
-        eprintln!(
-            "Warning: {error:#}. It may keep copies of volumes; `coracle reset` on it checks that before it deletes them."
-        );
-    }
-    if let Some(copy) = kept.iter().flatten().flatten().next() {
-        anyhow::bail!(
-            "node {node} keeps the copy {}, which no volume has: adopt or discard it as `coracle status` says, {override_it}",
-            copy.name
-        );
-    }
-    Ok(kept.is_ok() || !was_restored(client).await?)
-}
-
-async fn was_restored(client: &Client) -> Result<bool, coracle_client::ClientError> {
-    let record = client.get::<ConfigMap>(Some(generation::NAMESPACE), generation::NAME);
-    match record.await {
-        Err(error) if error.is_not_found() => Ok(false),
-        found => found.map(|_| true),
-    }
-}
-
-/// The replicated volumes, each with its claim as `namespace/name`.
-async fn replicated(
-    client: &Client,
-) -> Result<Vec<(String, String, Result<Record, String>)>, anyhow::Error> {
-    let (volumes, _) = client
-        .list::<PersistentVolume>(None, &ListParams::default())
-        .await?;
-    let describe = |volume: PersistentVolume| {
-        let record = Record::of(&volume)?;
-        let claim = volume
-            .spec?
-            .claim_ref
-            .and_then(|claim| Some(format!("{}/{}", claim.namespace?, claim.name?)));
-        Some((
-            volume.metadata.name?,
-            claim.unwrap_or_else(|| "<none>".to_owned()),
-            record,
-        ))
-    };
-    Ok(volumes.into_iter().filter_map(describe).collect())
+    change(session, name, |record| {
+        Ok(record.changed(|next| {
+            next.has_lost_data = false;
+            next.damage_acceptances += 1;
+        }))
+    })
+    .await?;
+    repairs::accept(session, name).await?;
+    println!("{name} no longer counts as damaged.");
+    Ok(())
 }
 
 async fn list(session: &Session, output: OutputArgs) -> Result<(), anyhow::Error> {
