@@ -277,6 +277,11 @@ fn the_advice_about_backups_works() {
     let directory = node.value("default", "pv", "{.items[0].spec.hostPath.path}");
     coracle_host::remove_dir_all(directory).unwrap();
     coracle("delete pod notes-0").must();
+    coracle(&advised(
+        "LocalVolumeMissing",
+        "volume accept-damage notes -n default",
+    ))
+    .must();
     holds("fresh");
     coracle("volume backup notes").must_fail_with("made of another volume");
     coracle("volume restore --all").must_fail_with("may be newer than the backup");

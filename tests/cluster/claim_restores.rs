@@ -79,7 +79,17 @@ fn a_lost_claim_is_restored_and_replicated_without_its_command() {
     let directory = node.value("default", "pv", "{.items[0].spec.hostPath.path}");
     coracle_host::remove_dir_all(directory).unwrap();
     node.kubectl(&["delete", "pod", "-l=app=app"]).must();
-    await_output(node, "cat /v/rows", "fresh");
+    let reason = "{.items[0].status.containerStatuses[0].state.waiting.reason}";
+    let waits = || {
+        node.kubectl(&[
+            "get",
+            "pods",
+            "-l=app=app",
+            "-o",
+            &format!("jsonpath={reason}"),
+        ])
+    };
+    assert!(eventually(|| seen(waits().stdout) == "LocalVolumeMissing"));
     let restore = ["volume", "restore", "--all"];
     node.coracle(&restore).must_say("1 restored");
     await_output(node, "cat /v/rows", "saved");
