@@ -131,9 +131,11 @@ impl Worker {
             at_ms: now_ms() + retry_ms(failures).min(CLAIM_MISSING_RETRY_MS),
             failures,
         };
-        let was_reported = self.claim_polls % CLAIM_MISSING_RETRIES_PER_EVENT > 0;
+        let is_due = self
+            .claim_polls
+            .is_multiple_of(CLAIM_MISSING_RETRIES_PER_EVENT);
         self.claim_polls = self.claim_polls.wrapping_add(1);
-        if !was_reported {
+        if is_due {
             self.record_mount_failure(&failure);
             self.ctx.local_volumes.check_now();
         }
