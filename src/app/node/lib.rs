@@ -275,7 +275,7 @@ impl Node {
             check_first_start(&config, &mut addresses).await?;
         }
         data_dir::private_directory::make_private(&config.data_dir)?;
-        data_dir::private_directory::make_private(&config.run_dir)?;
+        data_dir::private_directory::make_private_for(&config.data_dir, &config.run_dir)?;
         if let Err(error) = coracle_containment::open(&config.run_dir) {
             tracing::warn!(%error, "cannot record this node's work, so a crash loop cannot break itself");
         }

@@ -1,5 +1,6 @@
 //! Makes the data and run directories accessible to this process's user only, however they were created.
 
+use crate::ClusterConfig;
 use anyhow::Context;
 use nix::unistd::geteuid;
 use std::fs::{self, DirBuilder, Permissions};
@@ -30,19 +31,25 @@ const SYSTEM_DIRECTORIES: &[&str] = &[
     "/var/tmp",
 ];
 
-/// Creates a directory, or makes an existing one private. Follows symbolic links. A directory that cannot be made
-/// private gets a warning, because a node that ran in it must still start.
-pub fn make_private(directory: &Path) -> Result<(), anyhow::Error> {
+/// Creates a data directory, or makes an existing one private. Follows symbolic links.
+pub fn make_private(data_dir: &Path) -> Result<(), anyhow::Error> {
+    make_private_for(data_dir, data_dir)
+}
+
+/// A directory that cannot be made private is refused, unless the node of `data_dir` has run before: it must still start.
+pub(crate) fn make_private_for(data_dir: &Path, directory: &Path) -> Result<(), anyhow::Error> {
     DirBuilder::new()
         .recursive(true)
         .mode(MODE)
         .create(directory)
         .with_context(|| format!("{}: cannot create the directory", directory.display()))?;
     if let Err(error) = restrict(directory, set_private_mode) {
-        tracing::warn!(
+        let message = format!(
             "{}: other users of this host can read the node's files: {error}; give the node a directory of its own, on a file system with permissions",
             directory.display()
         );
+        anyhow::ensure!(ClusterConfig::exists(data_dir), message);
+        tracing::warn!("{message}");
     }
     Ok(())
 }
@@ -92,6 +99,13 @@ mod tests {
             let mode = fs::metadata(at(name)).unwrap().mode();
             assert_eq!(mode & 0o7777, MODE, "{name}");
         }
+    }
+
+    #[test]
+    fn a_new_node_refuses_a_shared_directory() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let error = make_private_for(data_dir.path(), Path::new("/usr")).unwrap_err();
+        assert!(error.to_string().contains("a directory of its own"));
     }
 
     #[test]
