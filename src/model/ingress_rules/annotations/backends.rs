@@ -11,7 +11,8 @@ use serde_json::Value;
 /// A sticky cookie's path is empty if each route is to use its own.
 ///
 /// # Annotations: Backends
-/// - `backend-protocol`: `HTTP`, `HTTPS`, `GRPC`, `GRPCS`
+/// - `backend-protocol`: `HTTP`, `HTTPS`, `GRPC`, `GRPCS`. Without it, other controllers' `secure-backends`, `server-ssl`
+///   and `protocol: https` mean `HTTPS`
 /// - `proxy-connect-timeout`, `proxy-send-timeout`, `proxy-read-timeout`: Seconds; 0 for the default
 /// - `proxy-body-size`: A size such as `8m`; 0 for no limit, which is the default
 /// - `proxy-request-buffering`: `on` gives a length to a request's body that has none. It is the default in the class
@@ -22,7 +23,9 @@ pub fn upstream(reader: &mut Reader, dialect: Dialect) -> UpstreamOptions {
         buffers_requests: reader
             .take_or_warn(NGINX, "proxy-request-buffering", boolean)
             .unwrap_or(dialect == Dialect::Nginx),
-        protocol: reader.nginx("backend-protocol", protocol),
+        protocol: reader
+            .nginx("backend-protocol", protocol)
+            .or_else(|| reader.foreign_protocol()),
         connect_timeout: reader.nginx("proxy-connect-timeout", duration).flatten(),
         send_timeout: reader.nginx("proxy-send-timeout", duration).flatten(),
         read_timeout: reader.nginx("proxy-read-timeout", duration).flatten(),
@@ -147,7 +150,9 @@ impl ServiceOptions {
     ///   Ingress has `proxy-ssl-verify`.
     pub fn of(service: &Value) -> ServiceOptions {
         let mut reader = Reader::of_service(service);
-        let protocol = reader.traefik("service.serversscheme", protocol);
+        let protocol = reader
+            .traefik("service.serversscheme", protocol)
+            .or_else(|| reader.foreign_protocol());
         let transport = reader.traefik("service.serverstransport", |name| {
             Ok(Box::<str>::from(name))
         });

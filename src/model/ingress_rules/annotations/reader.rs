@@ -99,6 +99,18 @@ impl<'a> Reader<'a> {
         self.position(prefix, name).is_some()
     }
 
+    /// HTTPS, if another controller's annotation asks for that.
+    pub fn foreign_protocol(&self) -> Option<BackendProtocol> {
+        let asks = |Annotation { key, value, .. }: &Annotation| {
+            meaning(key, value) == Some(Meaning::BackendTls)
+                && ["true", "https", "h1-ssl"].contains(&value.to_ascii_lowercase().as_str())
+        };
+        self.unread
+            .iter()
+            .any(asks)
+            .then_some(BackendProtocol::Https)
+    }
+
     /// Whether an unread annotation of ingress-nginx comes from the class. `None`: it is absent.
     pub fn is_inherited(&self, name: &str) -> Option<bool> {
         Some(self.unread.get(self.position(NGINX, name)?)?.is_inherited)

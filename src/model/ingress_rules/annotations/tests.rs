@@ -77,7 +77,8 @@ fn a_refusal_names_the_annotation() {
         "force-ssl-redirect=yes",
         "limit-rps=many",
         "haproxy.org/rate-limit-requests=5",
-        "haproxy.org/server-ssl=true",
+        "haproxy.org/server-ssl=true & backend-protocol=HTTP",
+        "nginx.org/ssl-services=web",
         "nginx.org/rewrites=serviceName=web rewrite=/public",
         "nginx.org/hsts=true",
         "custom-headers=n/security-headers",
@@ -177,6 +178,13 @@ fn backends_get_their_options() {
     assert_eq!(options.read_timeout, Some(Duration::from_secs(90)));
     assert_eq!(options.body_bytes_max, Some(8 << 20));
     assert_eq!(&*options.sticky.unwrap().path, "/a");
+
+    let foreign = translate(&object("ingress.kubernetes.io/protocol=https"));
+    let protocol = foreign.routes.routes[0].upstream.protocol;
+    assert_eq!(
+        (protocol, foreign.findings.refusal()),
+        (Some(BackendProtocol::Https), None)
+    );
 
     let service = ServiceOptions::of(&object(
         "service.serversscheme=h2c & service.sticky.cookie.name=pod & auth-type=basic",
