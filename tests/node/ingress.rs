@@ -329,7 +329,7 @@ fn objects_of_version_0_2_keep_its_behaviour() {
     for line in [
         format!("expose pod host --port={port}"),
         "create secret generic users --from-literal=auth=me:{PLAIN}word".to_owned(),
-        format!("annotate ingressclass coracle {nginx}/allowlist-source-range=127.0.0.1"),
+        format!("annotate ingressclass coracle {nginx}/allowlist-source-range=192.0.2.1"),
         format!("create ingress host --rule={HOST}/*=host:{port}"),
         format!(
             "annotate ingress host {nginx}/auth-type=basic {nginx}/auth-secret=users {nginx}/satisfy=any"
@@ -344,19 +344,18 @@ fn objects_of_version_0_2_keep_its_behaviour() {
     node.stop();
     std::fs::write(node.data_dir().join("upgraded-from-0.2"), "").unwrap();
     node.up();
-    assert!(eventually(|| seen(visit()) == "hello\n"));
     assert!(eventually(|| !node
         .data_dir()
         .join("upgraded-from-0.2")
         .exists()));
     kubectl(&node, "get ingress host -o yaml").must_say("coracle.dev/keep-source-address");
 
-    // The Ingress's password does not pass the class's allow list.
-    let others = format!("{nginx}/allowlist-source-range=192.0.2.1");
+    // The Ingress's password passes the class's allow list only if the class says so.
+    assert!(seen(visit()).contains("403"));
     kubectl(
         &node,
-        &format!("annotate --overwrite ingressclass coracle {others}"),
+        &format!("annotate ingressclass coracle {nginx}/satisfy=any"),
     )
     .must();
-    assert!(eventually(|| seen(visit()).contains("403")));
+    assert!(eventually(|| seen(visit()) == "hello\n"));
 }

@@ -85,7 +85,7 @@ async fn agents_get_no_password_of_another_nodes_pod() {
     ];
     let forms = [
         "application/json",
-        "application/vnd.kubernetes.protobuf",
+        "application/vnd.kubernetes.protobuf, application/json",
         "application/json;as=Table;g=meta.k8s.io;v=v1",
     ];
     let check = async |path: &String, accept| {
