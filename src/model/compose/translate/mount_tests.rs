@@ -67,7 +67,7 @@ fn what_cannot_be_obeyed_is_refused() {
         ("volumes: ['./media:/d']\nx-coracle: {claim_paths: [./mdia]}", "no service mounts ./mdia"),
         ("volumes: [/c], configs: [c]\nconfigs: {c: {content: a}}", "/c is already mounted"),
         ("configs: [{source: c, gid: '7', mode: 0440}]\nconfigs: {c: {content: a}}", "cannot belong to a group"),
-        ("volumes_from: ['container:c']\n  b: {image: x, container_name: c}", "name the service instead: b"),
+        ("volumes_from: ['container:cc']\n  b: {image: x, container_name: cc}", "name the service instead: b"),
     ] {
         let refusals = attempt(text).map(drop).expect_err(text).to_string();
         assert!(refusals.contains(expected), "{text}: {refusals}");

@@ -482,7 +482,7 @@ fn only_written_keys_get_a_warning() {
             "depends_on: {b: {condition: service_started, restart: true}}",
             0,
         ),
-        ("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1}}]", 1),
+        ("attach: false", 1),
     ] {
         let translation = attempt(&format!("{keys}\n  b: {{image: x}}")).unwrap();
         assert_eq!(translation.warnings.len(), count, "{keys}");
