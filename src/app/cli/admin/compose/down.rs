@@ -50,7 +50,7 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
     ensure!(
         !args.volumes || args.services.is_empty(),
         "--volumes cannot be limited to services, which share one claim: `coracle compose rm -sv SERVICE` deletes a service's volumes \
-         without a name, and `coracle compose run --rm SERVICE find DIRECTORY -mindepth 1 -delete` empties a named one"
+         without a name, and `coracle compose run --rm --entrypoint find SERVICE DIRECTORY -mindepth 1 -delete` empties a named one"
     );
     let deployed = context.connect().await?;
     if deployed.namespace.is_none() {
