@@ -234,8 +234,8 @@ crate::codes! {
     /// - Fix: Check the uplink and the node's `resolv.conf`, or the domain's `forward`.
     /// - Section: Network
     ResolverUnreachable,
-    /// The cluster was restored on an empty board, and nobody has confirmed it. It takes no boards from the original,
-    /// and sends no heartbeats or reports to a hub. A rehearsal also announces no addresses and sends no alerts.
+    /// The cluster is a rehearsal of a restore. It takes no boards from the original, announces no addresses, and sends
+    /// no alerts or reports to a hub.
     /// - Severity: watch
     /// - Fix: If it replaces the original, run `coracle snapshot confirm`.
     /// - Section: Cluster
@@ -261,7 +261,7 @@ crate::codes! {
     /// - Fix: Check the provider and its certificate authority. The server retries each minute.
     /// - Section: Cluster
     SignInProviderUnreachable,
-    /// A server cannot take its scheduled snapshot, or cannot read the schedule.
+    /// A server cannot take its scheduled snapshot or the one before an upgrade, or cannot read the schedule.
     /// - Severity: act
     /// - Fix: Fix the error in the message. The server retries within 10 minutes.
     /// - Section: Backups
