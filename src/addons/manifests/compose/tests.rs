@@ -133,7 +133,13 @@ fn the_objects_depend_on_the_files_and_nothing_else() {
         first.checksum(),
         Fixture::new(&files).render("shop").unwrap().checksum()
     );
-    assert!(first.objects.last().unwrap().to_string().contains("unset"));
+    // `unset` in base64, as the Secret with the words of the command has it.
+    assert!(
+        first
+            .objects
+            .iter()
+            .any(|object| object["data"]["CORACLE_WORD_0"] == "dW5zZXQ=")
+    );
     assert!(first.warnings.concat().contains("TOWN"));
 
     let mut before = first.objects;
