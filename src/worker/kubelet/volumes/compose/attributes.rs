@@ -28,15 +28,11 @@ const HOST_PREFIXES: [&str; 5] = [
 
 /// One record for each attribute of the file at `path`: `name_in_archive`, the attribute's name and its value, separated by NUL.
 pub fn records(path: &Path, name_in_archive: &Path) -> io::Result<Vec<Vec<u8>>> {
-    // With an empty buffer, it returns the length.
-    if matches!(
-        llistxattr(path, &mut [0_u8; 0][..]),
-        Ok(0) | Err(Errno::OPNOTSUPP)
-    ) {
-        return Ok(Vec::new());
-    }
     let mut names = vec![0_u8; BYTES_MAX];
-    let length = llistxattr(path, names.as_mut_slice())?;
+    let length = match llistxattr(path, names.as_mut_slice()) {
+        Err(Errno::OPNOTSUPP) => 0,
+        length => length?,
+    };
     names.truncate(length);
 
     let mut records = Vec::new();
