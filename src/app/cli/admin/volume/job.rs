@@ -5,7 +5,7 @@ use coracle_client::{ClientError, PatchType, object_path};
 use coracle_diagnosis::gather::{events, fetch};
 use coracle_kubectl::connect::Session;
 use coracle_object::conditions::condition;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, list, text};
 use http::Method;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -166,6 +166,13 @@ impl Objects<'_> {
             let statuses = ["/status/initContainerStatuses", "/status/containerStatuses"]
                 .into_iter()
                 .flat_map(|at| list(&pod, at));
+            // Only a person ends that wait.
+            let mut waits = statuses
+                .clone()
+                .map(|status| status.field(["state", "waiting"]));
+            if let Some(wait) = waits.find(|wait| text(wait, "/reason") == "LocalVolumeMissing") {
+                bail!("job {name} cannot start: {}", text(wait, "/message"));
+            }
             let last = statuses
                 .rev()
                 .find(|status| status.pointer("/state/waiting").is_none())
