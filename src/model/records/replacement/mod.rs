@@ -16,8 +16,9 @@ pub const NAMESPACE: &str = "kube-system";
 /// - Set by: `volume replicate`, `volume restore`; administrator
 /// - Section: Names that Coracle sets
 pub const LABEL: &str = "coracle.dev/volume-replacement";
-/// The claim whose volume this object helps to replace. It has no effect without a `volume-replacement` ConfigMap.
-/// - On: Claim, Job
+/// The claim whose volume this object helps to replace. A pod with it gets the node's binary. Otherwise it has no effect
+/// without a `volume-replacement` ConfigMap.
+/// - On: Claim, Job, Pod
 /// - Set by: `volume replicate`, `volume restore`; editor
 /// - Section: Names that Coracle sets
 pub const NEW_VOLUME_FOR: &str = "coracle.dev/new-volume-for";
