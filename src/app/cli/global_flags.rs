@@ -35,7 +35,7 @@ fn scope(verb: &[&str]) -> Scope {
             | "upgrade" | "move-data" | "reset" | "doctor" | "profile" | "net",
             ..,
         ] => Scope::Host,
-        ["volume", "ls"]
+        ["volume", "discard"]
         | [
             "status" | "image" | "node" | "token" | "alerts" | "snapshot" | "certs" | "tls"
             | "audit" | "encryption" | "report" | "release" | "site" | "console",
@@ -79,11 +79,11 @@ mod tests {
             ("kubeconfig -n family", Some("--namespace")),
             ("-n family token create", Some("--namespace")),
             ("snapshot save -n shop", Some("--namespace")),
-            ("volume list -n shop", Some("--namespace")),
+            ("volume discard a --node b -n shop", Some("--namespace")),
             ("console devices -n shop", Some("--namespace")),
             ("console -n shop", None),
             ("snapshot save --kubeconfig a", None),
-            ("volume backups data -n shop", None),
+            ("volume list -n shop", None),
             ("get nodes -n shop --as a", None),
             ("reset --yes --data-dir a", None),
         ] {

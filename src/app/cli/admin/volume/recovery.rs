@@ -122,6 +122,10 @@ pub async fn reported_copies(
 pub async fn recover(args: RecoverArgs, client: ClientArgs) -> Result<(), anyhow::Error> {
     let name = &args.name;
     let Some(node) = &args.node else {
+        anyhow::ensure!(
+            client.kubeconfig.is_none() && client.context.is_none(),
+            "without --node, this acts on this host, so --kubeconfig and --context do not apply"
+        );
         super::super::host::require_root("volume recover")?;
         let host = HostRecord::read(&client.data_dir)?;
         let host = host.context("no node runs here; name one with --node")?;
