@@ -104,7 +104,7 @@ impl Reading {
             match added {
                 Ok(()) => self.report_ignored(key, context),
                 Err(error) => self.skip(key, Effect::BlockSkipped, error, context, |closer| {
-                    closer.add(one)
+                    closer.add(one);
                 }),
             }
         }

@@ -126,7 +126,7 @@ fn parse(entry: &Setting, group: &Group) -> Option<Port> {
             "a port on {address} needs a number; write ADDRESS:{target}:{target}"
         )),
         (Some(_), _) if group.replicas > 1 => {
-            entry.refuse("replicas cannot share a port on one address; remove the address")
+            entry.refuse("replicas cannot share a port on one address; remove the address");
         }
         _ => {}
     }

@@ -203,7 +203,7 @@ async fn set_local(
         new.local
             .get_or_insert_default()
             .domains
-            .clone_from(&domains)
+            .clone_from(&domains);
     };
     consent.ask_for_change(client, change).await?;
 

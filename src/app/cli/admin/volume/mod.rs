@@ -14,7 +14,7 @@ pub(super) mod search;
 
 use anyhow::Context;
 use clap::Subcommand;
-use coracle_client::{Client, PatchType};
+use coracle_client::PatchType;
 use coracle_diagnosis::cluster::volume_states;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session};

@@ -114,10 +114,10 @@ impl RestoreArgs {
             class = (!own.is_empty()).then(|| own.to_owned());
         }
         Ok(Origin {
-            class,
             repository,
             found,
             snapshot,
+            class,
             resumes_schedule,
         })
     }
