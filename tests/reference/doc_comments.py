@@ -28,6 +28,8 @@ OTHER_LITERALS = {
     "auth-file",
     "auth-map",
     "configuration-snippet",
+    "path-rewrite",
+    "rate-limit",
     "router.middlewares",
     "server-snippet",
     "ssl-passthrough",
