@@ -18,6 +18,7 @@ pub struct Upstream {
     /// The first zone for which the servers are asked.
     pub zone: String,
     pub servers: Vec<SocketAddr>,
+    pub forces_tcp: bool,
 }
 
 #[derive(Debug)]
@@ -46,7 +47,7 @@ impl Forward {
             return Err(directive.expected("a domain outside cluster.local"));
         }
 
-        let upstream = if targets == [NODE_RESOLVERS] {
+        let mut upstream = if targets == [NODE_RESOLVERS] {
             None
         } else {
             context
@@ -62,6 +63,7 @@ impl Forward {
                     .cloned()
                     .ok_or_else(|| Reason::OutsideZones(domain.into()).at(line))?,
                 servers: servers.map_err(|reason| reason.at(line))?,
+                forces_tcp: false,
             })
         };
 
@@ -72,6 +74,10 @@ impl Forward {
                     except
                         .0
                         .extend(context.zones_or(zones, &Zones::default(), option.line)?.0);
+                }
+                ["force_tcp"] => {
+                    let own = upstream.as_mut().ok_or_else(|| option.unsupported())?;
+                    own.forces_tcp = true;
                 }
                 ["prefer_udp"] | ["policy", "sequential"] => {}
                 [

@@ -118,6 +118,14 @@ fn names_follow_their_blocks_however_the_text_was_saved() {
 }
 
 #[test]
+fn a_forward_can_force_tcp() {
+    let reading = reading(json!({"a.override": "forward . 192.0.2.1 { force_tcp }"}));
+    assert_eq!(reading.issues, []);
+    assert_eq!(ask(&reading, "a.test"), "[192.0.2.1:53] 30");
+    assert!(reading.rules.upstreams().all(|own| own.forces_tcp));
+}
+
+#[test]
 fn a_block_with_a_mistake_fails_its_zone() {
     let many = format!("hosts {{ 192.0.2.1 {} }}", "a.test ".repeat(5000));
     for (line, words) in [
@@ -125,7 +133,7 @@ fn a_block_with_a_mistake_fails_its_zone() {
         ("forward . pihole.dns.svc", "clusterIP"),
         ("forward 192.0.2.1 192.0.2.2", "a domain or a dot"),
         ("forward . 127.0.0.1", "CoreDNS itself"),
-        ("forward . 192.0.2.1 { force_tcp }", "force_tcp"),
+        ("forward . 192.0.2.1 { next NXDOMAIN }", "next"),
         ("hosts { 192.0.2.256 a.test }", "an IP address"),
         ("hosts { 192.0.2.1 *.a.test }", "wildcard"),
         ("hosts /etc/hosts", "not a key"),
@@ -165,7 +173,7 @@ fn skipped_text_fails_its_own_names() {
         ("a.override", "hosts { 192.0.2.1 a.test }", "fallthrough", "Fail", "outside"),
         ("a.override", "hosts /etc/coredns/custom/lan", "fallthrough", "Fail", "outside"),
         ("a.override", "hosts { 192.0.2.256 a.test\nfallthrough }", "an IP address", "Fail", "outside"),
-        ("a.override", "forward a.test 192.0.2.1 { force_tcp }", "force_tcp", "Fail", "outside"),
+        ("a.override", "forward a.test 192.0.2.1 { next NXDOMAIN }", "next", "Fail", "outside"),
         ("a.override", "forward . pihole.dns.svc", "clusterIP", "Fail", "Fail"),
         ("a.override", "forward . /etc/resolv.conf { force_tcp }", "force_tcp", "outside", "outside"),
         ("a.override", "file /etc/coredns/custom/lan a.test", "not supported", "Fail", "outside"),

@@ -83,6 +83,11 @@ pub async fn query(
     }
 }
 
+/// For `force_tcp`.
+pub async fn query_without_udp(server: SocketAddr, key: &Key, edns: bool) -> io::Result<Response> {
+    tokio::time::timeout(TIMEOUT, query_tcp(server, None, key, edns)).await?
+}
+
 /// A socket stays in the namespace in which it was created.
 async fn open_socket<T: Send + 'static>(
     pod: Option<&Arc<File>>,
@@ -142,6 +147,7 @@ async fn query_tcp(
     stream.read_exact(&mut bytes).await?;
     match answer(&bytes, id, key, edns) {
         Some(Response::Answer(answer)) if !answer.is_truncated() => Ok(Response::Answer(answer)),
+        Some(Response::NoEdns) => Ok(Response::NoEdns),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }

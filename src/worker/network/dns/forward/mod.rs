@@ -36,6 +36,7 @@ pub struct Forwarder {
     failure: Notify,
     /// `None` for the node's resolvers.
     zone: Option<String>,
+    forces_tcp: bool,
     duty: Duty,
     /// The network namespace of the pod that has named the resolvers. They are no duty of the node.
     pod: Option<Arc<File>>,
@@ -73,6 +74,7 @@ impl Forwarder {
     pub(super) fn for_domain(upstream: &Upstream, cache_bytes: usize) -> Arc<Forwarder> {
         Arc::new(Forwarder {
             zone: Some(upstream.zone.clone()),
+            forces_tcp: upstream.forces_tcp,
             duty: outage::duty_of(upstream),
             ..Forwarder::with_resolvers(Resolvers::fixed(upstream.servers.clone()), cache_bytes)
         })
@@ -100,6 +102,7 @@ impl Forwarder {
             inner,
             failure: Notify::new(),
             zone: None,
+            forces_tcp: false,
             duty: outage::FORWARDING,
             pod: None,
             limit: QueryLimit::default(),
@@ -194,7 +197,11 @@ impl Forwarder {
         // Clients that want signatures (DNSSEC) need EDNS.
         let mut edns = key.dnssec || self.inner().health.use_edns(server, Instant::now());
         loop {
-            let response = exchange::query(server, self.pod.as_ref(), key, edns).await?;
+            let response = if self.forces_tcp {
+                exchange::query_without_udp(server, key, edns).await?
+            } else {
+                exchange::query(server, self.pod.as_ref(), key, edns).await?
+            };
             let mut inner = self.inner();
             match response {
                 Response::Answer(answer) => {

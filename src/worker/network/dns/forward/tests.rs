@@ -270,3 +270,20 @@ async fn a_dead_domain_has_its_own_outage_and_limit() {
         !flood.is_empty() && permit("a.example.").is_some() && permit("a.home.test.").is_some()
     );
 }
+
+#[tokio::test]
+async fn force_tcp_sends_no_datagram() {
+    let resolver = Resolver::start(Behaviour::Cuts {
+        takes_connections: true,
+    })
+    .await;
+    let upstream = Upstream {
+        zone: "test.".to_owned(),
+        servers: vec![resolver.address],
+        forces_tcp: true,
+    };
+
+    let forwarder = Forwarder::for_domain(&upstream, 0);
+    assert_eq!(resolve(&forwarder, "a.test.").await, (2, false));
+    assert_eq!(resolver.asked(), 0);
+}
