@@ -2,7 +2,7 @@
 
 use crate::status::ApiResult;
 use crate::{Api, Call, decode_stored};
-use coracle_ingress_rules::annotations::{SERVE_UNPROTECTED, ServiceOptions, translate};
+use coracle_ingress_rules::annotations::{ServiceOptions, translate};
 use coracle_ingress_rules::classes::serving_class;
 use coracle_object::address_pool::{NONE, POOL, POOL_KEY};
 use coracle_object::json_fields::{Fields, map, text};
@@ -152,7 +152,10 @@ fn of_ingress(store: &Store, ingress: &Value) -> ApiResult<Vec<String>> {
     };
     let findings = translate(ingress, &class).findings;
     let closed = findings.refusal().map(|why| {
-        format!("this Ingress is not served, because {why}. The annotation {SERVE_UNPROTECTED}=true serves it to everybody")
+        format!(
+            "this Ingress is not served, because {why}. To serve it, {}",
+            findings.advice()
+        )
     });
     Ok(closed.into_iter().chain(findings.warnings).collect())
 }

@@ -73,8 +73,37 @@ impl Findings {
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
+    /// Whether the Ingress is closed only for missing features that are no access control, such as response headers.
+    pub fn lacks_only_features(&self) -> bool {
+        self.invalid.is_empty() && !self.unsupported.is_empty() && !self.lacks_access_control()
+    }
+
+    fn lacks_access_control(&self) -> bool {
+        let mut keys = self.unsupported.iter();
+        keys.any(|key| unsupported::is_access_control(key))
+    }
+
+    /// What to do about the [`Self::refusal`]. [`SERVE_UNPROTECTED`] also drops the guards that work, so it comes last.
+    pub fn advice(&self) -> String {
+        const CORRECT: &str = "correct that setting on the Ingress or its class";
+        const REMOVE: &str = "remove that annotation from the Ingress or its class";
+
+        let replacement = self.replacement();
+        if self.lacks_access_control() {
+            format!(
+                "{}, or install the controller that it was written for. Removing a protection opens the site to \
+                 everybody, and so does {SERVE_UNPROTECTED}=true",
+                replacement.as_deref().unwrap_or(CORRECT)
+            )
+        } else if self.lacks_only_features() {
+            replacement.map_or(REMOVE.to_owned(), |first| format!("{first}, or {REMOVE}"))
+        } else {
+            CORRECT.to_owned()
+        }
+    }
+
     /// How to get the same protection from the built-in ingress, if there is a way.
-    pub fn replacement(&self) -> Option<String> {
+    fn replacement(&self) -> Option<String> {
         self.unsupported.iter().find_map(|key| replacement_of(key))
     }
 }
@@ -94,7 +123,7 @@ fn replacement_of(key: &str) -> Option<String> {
             format!("replace {key} with {NGINX}backend-protocol=HTTPS and force-ssl-redirect=true")
         }
         _ if unsupported::BACKEND_TLS.contains(&name) => {
-            format!("add {NGINX}backend-protocol=HTTPS to the Ingress, or remove {key}")
+            format!("add {NGINX}backend-protocol=HTTPS to the Ingress")
         }
         _ if name.starts_with("limit-") || name.starts_with("rate-limit") => {
             format!("replace {key} with {NGINX}limit-rps, limit-rpm or limit-connections")

@@ -104,6 +104,27 @@ fn a_refusal_names_the_annotation() {
 }
 
 #[test]
+fn only_missing_access_control_suggests_serving_unprotected() {
+    for (annotations, words) in [
+        ("custom-headers=n/headers", "remove that annotation"),
+        ("nginx.org/hsts=true", "remove that annotation"),
+        (
+            "haproxy.org/rate-limit-requests=5",
+            "remove that annotation",
+        ),
+        ("limit-rps=many", "correct that setting"),
+        ("custom-headers=a & auth-tls-secret=a", SERVE_UNPROTECTED),
+    ] {
+        let advice = translate(&object(annotations)).findings.advice();
+        assert!(advice.contains(words), "{advice}");
+        assert_eq!(
+            advice.contains(SERVE_UNPROTECTED),
+            words == SERVE_UNPROTECTED
+        );
+    }
+}
+
+#[test]
 fn replacements_are_named_where_they_exist() {
     for (annotation, exists) in [
         ("router.middlewares=a", true),

@@ -44,6 +44,22 @@ pub const BACKEND_TLS: &[&str] = &[
 ];
 const PLAIN_PROTOCOLS: &[&str] = &["grpc", "h1", "h2", "h2c", "http"];
 
+/// Protections that decide nothing about who gets in, besides [`BACKEND_TLS`]. A `*` stands for any ending.
+const WITHOUT_ACCESS_CONTROL: &[&str] = &[
+    "custom-headers",
+    "custom-response-headers",
+    "hsts*",
+    "limit-connections",
+    "limit-req-*",
+    "limit-rpm",
+    "limit-rps",
+    "path-rewrite",
+    "rate-limit*",
+    "response-set-header",
+    "rewrites",
+    "router.pathmatcher",
+];
+
 const ALLOW_LISTS: &[&str] = &[
     "allow-list",
     "allowlist-source-range",
@@ -114,14 +130,26 @@ pub fn meaning(key: &str, value: &str) -> Option<Meaning> {
     })
 }
 
+/// For the key of a protection. An unknown one may be access control.
+pub fn is_access_control(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    let name = key.split_once('/').map_or("", |(_, name)| name);
+    let mut others = WITHOUT_ACCESS_CONTROL.iter().chain(BACKEND_TLS);
+    !others.any(|pattern| matches(pattern, name))
+}
+
 fn is_harmless(name: &str) -> bool {
     let lines = HARMLESS.lines().filter(|line| !line.starts_with('#'));
     lines
         .flat_map(str::split_whitespace)
-        .any(|known| match known.strip_suffix('*') {
-            Some(start) => name.starts_with(start),
-            None => name == known,
-        })
+        .any(|pattern| matches(pattern, name))
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(start) => name.starts_with(start),
+        None => name == pattern,
+    }
 }
 
 #[cfg(test)]

@@ -208,11 +208,10 @@ coracle_node_health::codes! {
     ///   `coracle get ingressclass`.
     /// - Section: Network
     IngressClassMissing,
-    /// The Ingress answers 403, because it has an invalid annotation or asks for access control that the built-in
+    /// The Ingress answers 403, because it has an invalid annotation or asks for a protection that the built-in
     /// ingress lacks.
     /// - Severity: act
-    /// - Fix: Correct the annotation, install its controller, or make it public with
-    ///   `coracle.dev/serve-unprotected: "true"`.
+    /// - Fix: Correct, replace or remove the annotation, or install its controller.
     /// - Section: Network
     IngressClosed,
     /// No controller serves the Ingress, or none has given it an address.

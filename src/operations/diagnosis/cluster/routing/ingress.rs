@@ -19,7 +19,7 @@ pub struct Ingress {
     pub is_ours: bool,
     /// Why the built-in ingress would not serve it.
     pub refusal: Option<String>,
-    pub replacement: Option<String>,
+    pub advice: String,
     pub policy: Arc<Policy>,
     pub routes: Vec<Route>,
     pub tls: Vec<Tls>,
@@ -87,7 +87,7 @@ impl Ingress {
                 is_ours(ingress, classes.iter())
             }),
             refusal: translation.findings.refusal(),
-            replacement: translation.findings.replacement(),
+            advice: translation.findings.advice(),
             policy: translation.policy,
             routes: routes(ingress),
             tls: tls.collect(),

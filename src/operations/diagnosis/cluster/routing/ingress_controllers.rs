@@ -9,7 +9,6 @@ use crate::cause::Cause;
 use crate::cluster::nodes::is_ready;
 use crate::cluster::objects::name_of;
 use crate::cluster::{Code, ObjectName, Problem, Severity};
-use coracle_ingress_rules::annotations::SERVE_UNPROTECTED;
 use coracle_ingress_rules::classes::{
     CLASS, CONTROLLER, OTHER_CLASSES, can_take_over, other_classes,
 };
@@ -238,18 +237,9 @@ fn taken_port(
 /// Ingresses that are closed for the same reason share the problem.
 pub fn closed(ingress: &Ingress) -> Option<Problem> {
     let why = ingress.refusal.as_ref().filter(|_| ingress.is_ours)?;
-    let advice = ingress
-        .replacement
-        .as_deref()
-        .unwrap_or("correct that setting on the Ingress or its class");
-    let advice = format!(
-        "{advice}, or install the controller that it was written for. Removing a protection opens the site to \
-         everybody, and so does {SERVE_UNPROTECTED}=true"
-    );
-
     let cause = Cause::new(format!("Ingress {} is not served", ingress.name.name))
         .because(format!("its routes are closed, as {why}"))
-        .mend(advice);
+        .mend(ingress.advice.clone());
     Some(problem(Code::IngressClosed, ingress, cause).with_subject(why.clone()))
 }
 
