@@ -1,10 +1,13 @@
 //! Keeps newcomers off the ports of the built-in ingress, where no controller could let them wait: `externalIPs`, and the
-//! host ports of pods that name their node. It also keeps clients from writing a load balancer's record of its ports.
+//! host ports of pods that name their node or replace a running pod. It also keeps clients from
+//! writing a load balancer's record of its ports.
 
 use super::AdmissionResult;
 use crate::status::ApiResult;
 use crate::{Call, decode_stored};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, integer, list, text};
+use coracle_object::pod::is_finished;
+use coracle_object::selector::LabelSelector;
 use coracle_records::annotations::ingress;
 use coracle_records::held_ports::{HELD_PORTS, INGRESS_ADVICE, IngressPorts, Port};
 use coracle_store::{Key, Store};
@@ -62,23 +65,60 @@ pub fn check_service(store: &Store, before: &Value, service: &Value) -> Admissio
 
 /// The scheduler checks the pods that name no node.
 pub fn check_pod(store: &Store, pod: &Value) -> AdmissionResult {
-    let name = text(pod, "/spec/nodeName");
+    check_host_ports(store, pod, text(pod, "/spec/nodeName"))
+}
+
+/// Refuses a template that would stop a running pod for a successor that its node cannot take.
+pub fn check_rollout(store: &Store, before: &Value, workload: &Value) -> AdmissionResult {
+    let [old, new] = [before, workload].map(|one| one.field(["spec", "template"]));
+    let may_move = ["nodeName", "nodeSelector", "affinity"]
+        .into_iter()
+        .any(|key| old.field(["spec", key]) != new.field(["spec", key]));
+    if host_ports(new).next().is_none() || old == new || may_move {
+        return Ok(Ok(()));
+    }
+    // Validation reports an invalid selector.
+    let Ok(selector) = LabelSelector::from_json(before.field(["spec", "selector"])) else {
+        return Ok(Ok(()));
+    };
+
+    let prefix = format!("pods/{}/", text(before, "/metadata/namespace"));
+    for pod in store.scan(&prefix, CHUNK_ROWS) {
+        let json = pod?.json;
+        if selector.matches_json(&json) {
+            let pod = decode_stored(&json)?;
+            if !is_finished(text(&pod, "/status/phase"))
+                && let Err(why) = check_host_ports(store, new, text(&pod, "/spec/nodeName"))?
+            {
+                return Ok(Err(why));
+            }
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// For a pod or a template. On the host's network, a pod has to bind its ports and diverts nothing.
+fn host_ports(pod: &Value) -> impl Iterator<Item = &Value> {
+    let diverts = !boolean(pod, "/spec/hostNetwork");
     let containers = list(pod, "/spec/containers").iter();
-    let mut ports = containers
+    containers
         .chain(list(pod, "/spec/initContainers"))
         .flat_map(|container| list(container, "/ports"))
-        .filter(|port| integer(port, "/hostPort") > 0)
-        .peekable();
-    if name.is_empty() || boolean(pod, "/spec/hostNetwork") || ports.peek().is_none() {
+        .filter(move |port| diverts && integer(port, "/hostPort") > 0)
+}
+
+fn check_host_ports(store: &Store, pod: &Value, node: &str) -> AdmissionResult {
+    let mut ports = host_ports(pod).peekable();
+    if node.is_empty() || ports.peek().is_none() {
         return Ok(Ok(()));
     }
 
-    let held = IngressPorts::of_json(&read(store, format!("nodes/{name}"))?);
+    let held = IngressPorts::of_json(&read(store, format!("nodes/{node}"))?);
     let taken =
         ports.find(|port| held.holds_host_port(port_at(port, "/hostPort"), text(port, "/hostIP")));
     Ok(taken.map_or(Ok(()), |port| {
         Err(format!(
-            "hostPort {} belongs to the built-in ingress on node {name}: {INGRESS_ADVICE}",
+            "hostPort {} belongs to the built-in ingress on node {node}: {INGRESS_ADVICE}",
             integer(port, "/hostPort")
         ))
     }))

@@ -144,6 +144,9 @@ impl Api {
                 );
                 Ok(verdict.and(check_balancer_class(before, object)))
             }
+            ("apps", "deployments" | "statefulsets" | "daemonsets", None) => {
+                ingress_ports::check_rollout(&self.inner.store, before, object)
+            }
             ("", "pods", Some(Subresource::Resize)) => self.check_limits(kind, object),
             ("", "persistentvolumeclaims", None) => {
                 match volume_expansion::admit(&self.inner.store, before, object)?

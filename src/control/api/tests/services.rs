@@ -372,3 +372,34 @@ async fn newcomers_do_not_get_the_ports_of_the_ingress() {
         assert_eq!(code, expected, "{answer}");
     }
 }
+
+#[tokio::test]
+async fn no_rollout_stops_a_pod_for_one_that_needs_a_port_of_the_ingress() {
+    let server = server().await;
+    let deployments = "/apis/apps/v1/namespaces/default/deployments";
+    let labels = json!({"app": "web"});
+    let containers = |image: &str, port: u16| json!([{"name": "c", "image": image, "ports": [{"containerPort": 80, "hostPort": port}]}]);
+    let deployment = json!({"metadata": {"name": "web"}, "spec": {"selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": {"containers": containers("i:1", 80)}}}});
+    let pod = json!({"metadata": {"name": "p", "labels": labels}, "spec": {"nodeName": "n", "containers": containers("i:1", 80)}});
+    let node = json!({"metadata": {"name": "n", "annotations": {"coracle.dev/ingress": "true"}}});
+    for (path, object) in [
+        (deployments, deployment),
+        ("/api/v1/namespaces/default/pods", pod),
+        ("/api/v1/nodes", node),
+    ] {
+        server.request_ok(&format!("POST {path}"), object).await;
+    }
+
+    let change = format!("PATCH {deployments}/web?dryRun=All");
+    for (spec, expected) in [
+        (json!({"containers": containers("i:1", 80)}), 200),
+        (json!({"containers": containers("i:2", 80)}), 403),
+        (json!({"containers": containers("i:2", 81)}), 200),
+        (json!({"nodeSelector": {"role": "proxy"}}), 200),
+    ] {
+        let patch = json!({"spec": {"template": {"spec": spec}}});
+        let (code, answer) = server.request(&change, patch).await;
+        assert_eq!(code, expected, "{answer}");
+    }
+}

@@ -125,11 +125,19 @@ async fn check_holders(plan: &Plan, new: &BTreeSet<Published>) -> Result<(), any
     let mut services = list(&listed.unwrap_or_default(), "/items").to_vec();
     services.retain(|service| text(service, "/metadata/namespace") != session.namespace);
 
-    for published in new {
+    ensure_free(plan, new, &services)
+}
+
+fn ensure_free(
+    plan: &Plan,
+    ports: &BTreeSet<Published>,
+    services: &[Value],
+) -> Result<(), anyhow::Error> {
+    for published in ports {
         let nodes = plan.nodes.iter().flatten().filter(|node| {
             published.address.is_none() || plan.node().is_none_or(|own| own == name_of(node))
         });
-        if let Some(holder) = holder(published, nodes, &services) {
+        if let Some(holder) = holder(published, nodes, services) {
             let Published { protocol, port, .. } = published;
             bail!("port {port}/{protocol} is already in use by {holder}");
         }
@@ -144,6 +152,11 @@ pub async fn check(
     wanted: &[Workload],
     live: &[Workload],
 ) -> Result<(), anyhow::Error> {
+    // Unlike a Service, a pod cannot pass a port of the ingress on to its successor.
+    let mut of_pods = published(&[], wanted);
+    of_pods.retain(|port| port.address.is_some());
+    ensure_free(plan, &of_pods, &[])?;
+
     let deployed = &plan.deployed;
     let present = published(&deployed.list(SERVICES).await?, live);
     let mut new = &published(objects, wanted) - &present;
