@@ -4,7 +4,7 @@ use crate::manifest::ObjectId;
 use crate::objects::ObjectError;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_compose::existing::project_of;
-use coracle_compose::names::volume_path;
+use coracle_compose::names::{namespace, volume_path};
 use coracle_object::json_fields::{Fields, list, text};
 use coracle_records::compose::{CLAIM, PROJECT};
 use coracle_records::compose_volumes::VOLUME_NAMES;
@@ -16,31 +16,36 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 struct Volumes {
     project: String,
-    /// When its claim was created. Empty if it has none yet.
-    created: String,
     deployed: BTreeSet<String>,
+    /// A claim of 0.4.0 has no record, and each of its volumes' directories may also come from an explicit name.
+    possibly_deployed: BTreeSet<String>,
     /// `None`: this change leaves the project as it is.
     wanted: Option<BTreeSet<String>>,
 }
 
 impl Volumes {
-    /// The lowest one keeps the name: that of a project that has it already, and then that of the older project.
-    fn rank(&self, name: &str) -> Option<(bool, &str, &str)> {
-        let names = self.wanted.as_ref().unwrap_or(&self.deployed);
-        let rank = (
-            !self.deployed.contains(name),
-            &*self.created,
-            &*self.project,
-        );
-        names.contains(name).then_some(rank)
+    fn uses(&self, name: &str) -> bool {
+        self.wanted
+            .as_ref()
+            .unwrap_or(&self.deployed)
+            .contains(name)
+    }
+
+    /// Nothing that another project records takes such a name away.
+    fn owns(&self, name: &str) -> bool {
+        self.deployed.contains(name)
+            || self.possibly_deployed.contains(name)
+            || name.starts_with(&format!("{}_", self.project))
     }
 }
 
-/// Returns a name that `own` wants and another project keeps, with that project.
+/// Returns a name that `own` wants and another project keeps, with that project. Of two newcomers, the first by name gets it.
 fn conflict<'a>(own: &'a Volumes, all: &'a [Volumes]) -> Option<(&'a str, &'a str)> {
-    own.wanted.iter().flatten().find_map(|name| {
-        let (_, _, first) = all.iter().filter_map(|other| other.rank(name)).min()?;
-        (first != own.project).then_some((name.as_str(), first))
+    let mut new = own.wanted.iter().flatten().filter(|name| !own.owns(name));
+    new.find_map(|name| {
+        let mut users = all.iter().filter(|other| other.uses(name));
+        let other = users.find(|other| other.owns(name) || other.project < own.project)?;
+        Some((name.as_str(), other.project.as_str()))
     })
 }
 
@@ -99,63 +104,96 @@ async fn deployed(client: &Client) -> Result<Vec<Volumes>, ClientError> {
     let claims = list(&claims, "/items").iter();
 
     let mut all = Vec::new();
-    for claim in claims.filter(|claim| text(claim, "/metadata/name") == CLAIM) {
+    for claim in claims.filter(|claim| is_claim_of_project(claim)) {
         let project = project_of(claim).unwrap_or_default();
-        let deployed = if let Some(names) = recorded_names(claim) {
-            names
+        all.push(if let Some(deployed) = recorded_names(claim) {
+            Volumes {
+                project: project.to_owned(),
+                deployed,
+                ..Volumes::default()
+            }
         } else {
             let namespace = Some(text(claim, "/metadata/namespace"));
             let path = object_path("apps", "v1", "deployments", namespace, None, None);
-            mounted_names(project, list(&labelled(client, &path).await?, "/items"))
-        };
-        all.push(Volumes {
-            project: project.to_owned(),
-            created: text(claim, "/metadata/creationTimestamp").to_owned(),
-            deployed,
-            wanted: None,
+            from_mounts(project, list(&labelled(client, &path).await?, "/items"))
         });
     }
     Ok(all)
 }
 
-/// For a claim of 0.4.0, which has no record. A volume's directory can come from either of two names.
-fn mounted_names(project: &str, deployments: &[Value]) -> BTreeSet<String> {
+/// An editor of any namespace can copy a project's label.
+fn is_claim_of_project(claim: &Value) -> bool {
+    text(claim, "/metadata/name") == CLAIM
+        && project_of(claim)
+            .is_some_and(|project| namespace(project) == text(claim, "/metadata/namespace"))
+}
+
+/// For a claim of 0.4.0.
+fn from_mounts(project: &str, deployments: &[Value]) -> Volumes {
     let containers = deployments.iter().flat_map(|deployment| {
         let sidecars = list(deployment, "/spec/template/spec/initContainers").iter();
         sidecars.chain(list(deployment, "/spec/template/spec/containers"))
     });
-    containers
+    let directories: BTreeSet<String> = containers
         .flat_map(|container| list(container, "/volumeMounts"))
         .filter_map(|mount| text(mount, "/subPath").strip_prefix(&volume_path("")))
         .filter_map(|path| path.split('/').next())
-        .flat_map(|name| [name.to_owned(), format!("{project}_{name}")])
-        .collect()
+        .map(str::to_owned)
+        .collect();
+    let default_name = |directory| format!("{project}_{directory}");
+    Volumes {
+        project: project.to_owned(),
+        deployed: directories.iter().map(default_name).collect(),
+        possibly_deployed: directories,
+        wanted: None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
+
+    fn volumes(project: &str, (deployed, wanted): (&str, Option<&str>)) -> Volumes {
+        Volumes {
+            project: project.to_owned(),
+            deployed: [deployed.to_owned()].into(),
+            wanted: wanted.map(|name| [name.to_owned()].into()),
+            ..Volumes::default()
+        }
+    }
 
     #[test]
-    fn the_project_that_had_a_name_first_keeps_it() {
-        let volumes =
-            |project: &str, (created, deployed, wanted): (&str, &str, Option<&str>)| Volumes {
-                project: project.to_owned(),
-                created: created.to_owned(),
-                deployed: [deployed.to_owned()].into(),
-                wanted: wanted.map(|name| [name.to_owned()].into()),
-            };
+    fn only_a_newcomer_to_a_foreign_name_is_refused() {
         for (own, other, is_refused) in [
-            (("", "", Some("db")), ("1", "db", None), true),
-            (("", "", Some("db")), ("1", "other", None), false),
-            (("1", "", Some("db")), ("2", "db", None), true),
-            (("1", "db", Some("db")), ("2", "db", None), false),
-            (("2", "db", Some("db")), ("1", "db", None), true),
-            (("2", "db", Some("db")), ("1", "db", Some("new")), false),
-            (("", "", Some("db")), ("", "", Some("db")), true),
+            (("", Some("db")), ("db", None), true),
+            (("", Some("db")), ("else", None), false),
+            (("db", Some("db")), ("db", None), false),
+            (("", Some("db")), ("db", Some("new")), false),
+            (("", Some("db")), ("", Some("db")), true),
+            (("", Some("own_db")), ("own_db", None), false),
+            (("", Some("other_db")), ("other_db", None), true),
         ] {
             let all = [volumes("own", own), volumes("other", other)];
             assert_eq!(conflict(&all[0], &all).is_some(), is_refused, "{all:?}");
         }
+    }
+
+    #[test]
+    fn a_project_without_a_record_reserves_only_its_default_names() {
+        let mounts = json!({"spec": {"template": {"spec": {"containers": [{"volumeMounts": [{"subPath": "volumes/db"}]}]}}}});
+        let old = || from_mounts("old", std::slice::from_ref(&mounts));
+        for (name, is_refused) in [("db", false), ("old_db", true)] {
+            let all = [volumes("new", ("", Some(name))), old()];
+            assert_eq!(conflict(&all[0], &all).is_some(), is_refused, "{name}");
+        }
+        assert!(old().owns("db"));
+    }
+
+    #[test]
+    fn a_claim_counts_only_in_the_namespace_of_its_project() {
+        let claim = |namespace| json!({"metadata": {"name": CLAIM, "namespace": namespace, "labels": {PROJECT: "my_shop"}}});
+        assert!(is_claim_of_project(&claim("my-shop")));
+        assert!(!is_claim_of_project(&claim("other")));
     }
 }
