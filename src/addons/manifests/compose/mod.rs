@@ -5,7 +5,7 @@
 pub mod change;
 mod files;
 mod live;
-mod node_check;
+pub mod node_check;
 pub mod preflight;
 pub mod release;
 #[cfg(test)]

@@ -1,16 +1,17 @@
 //! Asks a project's node whether it could start the changed services.
 
+use super::change::pods_path;
 use crate::manifest::ObjectId;
 use crate::objects::{JSON, ObjectError};
 use coracle_client::{Client, ClientError, encode_segment};
-use coracle_compose::plan::Survey;
 use coracle_compose::plan::node_check::{
     depends_on_node, has_feature, needs_feature, outdated_server,
 };
+use coracle_compose::plan::{Survey, Wanted};
 use coracle_object::json_fields::{Fields, list, text};
 use coracle_records::compose::{CHECK_PATH, NodeCheck};
 use http::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The node answers from memory. A silent one must still get its change.
@@ -19,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const CANDIDATES_MAX: usize = 8;
 
 #[derive(Default)]
-pub(super) struct Findings {
+pub struct Findings {
     pub refused: Vec<ObjectError>,
     pub warnings: Vec<String>,
 }
@@ -34,6 +35,34 @@ enum NoAnswer {
     Timeout(String),
     #[error(transparent)]
     Failed(#[from] ClientError),
+}
+
+/// For the pod of `compose run`. Its errors name the service's `deployment`.
+pub async fn check_one_off(
+    client: &Client,
+    deployment: &str,
+    pod: &Value,
+) -> Result<Findings, ClientError> {
+    let namespace = text(pod, "/metadata/namespace");
+    let object = json!({
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": deployment, "namespace": namespace},
+        "spec": {"replicas": 1, "template": pod},
+    });
+    let pods = client
+        .send_value(Method::GET, &pods_path(namespace, None), None)
+        .await?;
+    let survey = Survey {
+        wanted: vec![Wanted {
+            object,
+            live: None,
+            predicted: None,
+        }],
+        pods: list(&pods, "/items").to_vec(),
+        ..Survey::default()
+    };
+    check(client, &survey).await
 }
 
 pub(super) async fn check(client: &Client, survey: &Survey) -> Result<Findings, ClientError> {
@@ -79,28 +108,25 @@ async fn refusal(
     deployment: &Value,
     nodes: &[Value],
 ) -> Result<Option<String>, NoAnswer> {
-    let needs_feature = needs_feature(deployment);
-    if let Some(server) = outdated_server(nodes).filter(|_| needs_feature) {
-        return Ok(Some(too_old(server)));
+    // The scheduler may choose any candidate, and an old node would ignore the setting or fail.
+    let candidates = survey.candidates(deployment, nodes);
+    let outdated = candidates.iter().copied().find(|node| !has_feature(node));
+    if needs_feature(deployment)
+        && let Some(node) = outdated_server(nodes).or(outdated)
+    {
+        return Ok(Some(too_old(node)));
     }
 
     let mut result = Err(NoAnswer::NotReady);
-    for node in survey
-        .candidates(deployment, nodes)
-        .into_iter()
-        .take(CANDIDATES_MAX)
-    {
+    for node in candidates.into_iter().take(CANDIDATES_MAX) {
         let name = text(node, "/metadata/name");
-        result = if has_feature(node) {
-            let Some(why) = ask(client, name, deployment).await?.refusal else {
-                return Ok(None);
-            };
-            Ok(Some(format!("node {name} cannot start it: {why}")))
-        } else if needs_feature {
-            Ok(Some(too_old(node)))
-        } else {
+        if !has_feature(node) {
             return Err(NoAnswer::Outdated(name.to_owned()));
+        }
+        let Some(why) = ask(client, name, deployment).await?.refusal else {
+            return Ok(None);
         };
+        result = Ok(Some(format!("node {name} cannot start it: {why}")));
     }
     result
 }

@@ -6,6 +6,7 @@ use crate::translate::ARCHITECTURE;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, list, present, text};
 use coracle_records::compose::CHECKS_FEATURE;
+use coracle_records::compose_volumes::VOLUMES_FROM;
 use coracle_records::sysctls::SAFE_SYSCTLS;
 use serde_json::Value;
 
@@ -44,7 +45,11 @@ pub fn depends_on_node(deployment: &Value) -> bool {
 pub fn needs_feature(deployment: &Value) -> bool {
     let options = options(deployment);
     let mut sysctls = list(deployment, SYSCTLS).iter();
+    let annotations = deployment
+        .field(TEMPLATE)
+        .field(["metadata", "annotations"]);
     options != options.basic()
+        || annotations.field(VOLUMES_FROM).is_string()
         || sysctls.any(|sysctl| !SAFE_SYSCTLS.contains(&text(sysctl, "/name")))
 }
 

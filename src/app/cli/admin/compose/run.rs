@@ -1,7 +1,7 @@
 //! `coracle compose run`: runs a command once, in a new container with the settings of a service.
 
 use super::containers::{State, Workload};
-use super::context::{Context, names_in};
+use super::context::{Context, names_in, warn};
 use super::deployed::{Deployed, SUPPORTING_KINDS, name_of};
 use super::one_off::{OneOff, Settings};
 use super::options::TranslateArgs;
@@ -18,6 +18,7 @@ use coracle_compose::{LoadOptions, Memory, Project, names};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::remote::{SessionResult, attach_stdio, open};
 use coracle_kubectl::verbs::exec::query;
+use coracle_manifests::compose::node_check::check_one_off;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_streaming::channel::V5;
 use serde_json::{Value, json};
@@ -226,6 +227,7 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
         "a container named {name} exists already"
     );
     hidden_programs::check(&plan, &one_off.others, &[], &[]).await?;
+    check_node(deployed, settings.deployment, &one_off).await?;
     restore::finish(deployed, &context.client.data_dir).await?;
     plan.create_claim().await?;
     eprint!("{}", plan.changed_settings()?.unwrap_or_default());
@@ -239,6 +241,24 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
         remove(deployed, &name).await?;
     }
     Ok(outcome?.unwrap_or(ExitCode::from(INTERRUPTED)))
+}
+
+async fn check_node(
+    deployed: &Deployed,
+    deployment: &str,
+    one_off: &OneOff,
+) -> Result<(), anyhow::Error> {
+    let findings = Box::pin(check_one_off(
+        &deployed.session.client,
+        deployment,
+        &one_off.pod,
+    ))
+    .await?;
+    warn(&findings.warnings);
+    match findings.refused.first() {
+        Some(refusal) => bail!("{refusal}"),
+        None => Ok(()),
+    }
 }
 
 async fn start(
