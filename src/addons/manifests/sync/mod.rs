@@ -239,6 +239,9 @@ impl Sync {
             match step {
                 Step::Nothing => {}
                 Step::Record(source) => {
+                    if matches!(found, Found::Invalid(_)) {
+                        self.record_refusals(&status.objects, &[]).await?;
+                    }
                     let mut status = status;
                     status.set_source(source);
                     self.write(&item.name, status).await?;

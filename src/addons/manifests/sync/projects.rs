@@ -6,9 +6,10 @@ use crate::compose::preflight::{Outcome, Preflight};
 use crate::compose::{self, by_namespace};
 use crate::manifest::{Manifest, ObjectId};
 use crate::objects::{ObjectError, Objects, PruneDecision, decide_prune};
-use coracle_client::ClientError;
-use coracle_compose::plan::{Request, Step, is_planned};
+use coracle_client::{ClientError, PatchType, object_path};
+use coracle_compose::plan::{Request, Step, is_planned, record_refusal};
 use coracle_object::json_fields::text;
+use http::Method;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -95,6 +96,45 @@ impl Sync {
             planned.steps.extend(found.survey.steps(&request));
             planned.steps.extend(preflight.last_step());
         }
+
+        if !planned.errors.is_empty() {
+            let ids: Vec<ObjectId> = objects.iter().map(ObjectId::of).collect();
+            self.record_refusals(&ids, objects).await?;
+        }
         Ok(planned)
+    }
+
+    /// Calls [`record_refusal`] for an entry's Deployments. `objects` is empty if its files cannot be translated.
+    pub(super) async fn record_refusals(
+        &self,
+        ids: &[ObjectId],
+        objects: &[Value],
+    ) -> Result<(), ClientError> {
+        let mut api = Objects::without_origin(&self.client);
+        for id in ids.iter().filter(|id| id.kind == "Deployment") {
+            let live = api.get(id).await?.unwrap_or_default();
+            let wanted = objects.iter().find(|object| ObjectId::of(object) == *id);
+            let Some(patch) = record_refusal(&live, wanted.unwrap_or(&Value::Null)) else {
+                continue;
+            };
+
+            let path = object_path(
+                "apps",
+                "v1",
+                "deployments",
+                Some(&id.namespace),
+                Some(&id.name),
+                None,
+            );
+            let body = Some((PatchType::Merge.content_type(), &patch));
+            match self.client.send_value(Method::PATCH, &path, body).await {
+                // One object that a policy refuses must not hold up the folder.
+                Err(error) if matches!(error.code(), Some(400 | 403 | 404 | 422)) => {
+                    tracing::warn!("manifests: cannot annotate {id}: {error}");
+                }
+                patched => drop(patched?),
+            }
+        }
+        Ok(())
     }
 }

@@ -9,6 +9,8 @@ mod preflight;
 mod tests;
 mod upgrade;
 
+pub use upgrade::record_refusal;
+
 use crate::existing::project_of;
 use coracle_object::json_fields::{Fields, FieldsMut, integer, text};
 use coracle_records::compose::{POD_OPTIONS, PodOptions, Restart, SERVICE};

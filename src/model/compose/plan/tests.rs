@@ -279,6 +279,14 @@ fn an_upgrade_keeps_the_pods_until_their_service_changes() {
     assert!(!folder(&upgraded, keys).0);
     assert!(folder(&upgraded, &format!("{keys}, pids_limit: 9")).0);
     assert!(folder(&old, &keys.replace("[a,", "[edited,")).0);
+
+    // The files were refused after the upgrade, so these keys are an edit.
+    let mut refused = old;
+    let deployment = refused.last_mut().unwrap();
+    let patch = record_refusal(deployment, &Value::Null).unwrap();
+    deployment["metadata"]["annotations"] = patch["metadata"]["annotations"].clone();
+    assert!(folder(&refused, keys).0);
+    assert_eq!(record_refusal(upgraded.last().unwrap(), &Value::Null), None);
 }
 
 #[test]
@@ -291,6 +299,8 @@ fn the_node_of_the_project_checks_a_change() {
 
     assert!(!node_check::depends_on_node(plain.last().unwrap()));
     assert!(node_check::needs_feature(deployment));
+    let backup = objects("db: {image: x}, save: {image: x, volumes_from: [db]}", "");
+    assert!(backup.iter().any(node_check::needs_feature));
     assert_eq!(
         survey(&plain, &wanted).candidates(deployment, &nodes),
         [&nodes[1]]

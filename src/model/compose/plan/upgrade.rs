@@ -3,7 +3,7 @@
 //! The folder translates its files again at each start, and 0.4.0 ignored some keys that now change a pod's template.
 //! Such a service keeps its pods until its own settings change.
 
-use super::{Survey, TEMPLATE, Wanted, is_deployment, template_options};
+use super::{Survey, TEMPLATE, Wanted, is_deployment, is_planned, template_options};
 use crate::names::short_hash;
 use crate::translate::commands::{SECRET_SUFFIX, Syntax};
 use crate::translate::{ARCHITECTURE, CHECKSUM};
@@ -27,6 +27,18 @@ const COMMANDS: [(&str, Syntax); 6] = [
     ("/lifecycle/preStop/exec/command", Syntax::Verbatim),
 ];
 
+/// Returns a patch for a `live` Deployment of 0.4.0 whose project is refused, so that the next edit replaces its template.
+/// `wanted` is null if the files cannot be translated.
+pub fn record_refusal(live: &Value, wanted: &Value) -> Option<Value> {
+    let recorded = live.field(["metadata", "annotations", WANTED_TEMPLATE]);
+    (is_deployment(live) && is_planned(live) && recorded.is_null())
+        .then(|| json!({"metadata": {"annotations": {WANTED_TEMPLATE: template_hash(wanted)}}}))
+}
+
+fn template_hash(deployment: &Value) -> String {
+    short_hash(&deployment.field(TEMPLATE).to_string())
+}
+
 impl Survey {
     /// Gives such Deployments their live templates, and marks them for `coracle status`.
     pub fn keep_pods_from_before_upgrade(&mut self) {
@@ -49,7 +61,7 @@ impl Survey {
 impl Wanted {
     fn keep_template(&mut self, secrets: &[&Value]) {
         let path = ["metadata", "annotations", WANTED_TEMPLATE];
-        let hash = short_hash(&self.object.field(TEMPLATE).to_string());
+        let hash = template_hash(&self.object);
         self.object.set(path, hash.as_str());
         if !self.has_new_template() {
             return;
