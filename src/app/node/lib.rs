@@ -25,6 +25,7 @@ mod server;
 mod stop;
 mod transport;
 mod upgrade;
+mod upgrade_blockers;
 mod witness;
 
 use coracle_client::Client;

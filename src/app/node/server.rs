@@ -59,7 +59,7 @@ impl Node {
         // Raft may wait for the other servers, which refuse an expired certificate.
         let renewal = self.renew_own_certificate(&membership, &authority);
         let raft = self.open_raft(&config, &membership).await?;
-        if let Err(refusal) = super::upgrade::start_server(&config.data_dir, &raft.store).await {
+        if let Err(refusal) = super::upgrade::start_server(&config, &raft.store).await {
             raft.close().await;
             return Err(refusal);
         }

@@ -1,11 +1,11 @@
-//! What a node does before another binary takes it over: a server saves a snapshot, and an unconfirmed restore refuses.
+//! What a node does before another binary takes it over: a server saves a snapshot, and refuses if something would stop.
 //!
 //! The outgoing binary saves the snapshot, because it is known to work. After 0.4.0, or a replacement by hand, the incoming one
 //! does, before its API or a controller can change an object.
 
 use crate::data_dir::host_record;
 use crate::generation::config_map;
-use crate::{ClusterConfig, Node};
+use crate::{ClusterConfig, Node, NodeConfig, upgrade_blockers};
 use anyhow::Context;
 use coracle_client::Client;
 use coracle_client::back_off::BackOff;
@@ -42,9 +42,10 @@ impl Node {
 }
 
 /// Call it when a server has opened its store. An error ends a trial.
-pub async fn start_server(data_dir: &Path, store: &Store) -> Result<(), anyhow::Error> {
+pub async fn start_server(config: &NodeConfig, store: &Store) -> Result<(), anyhow::Error> {
+    let data_dir = &config.data_dir;
     if is_on_trial(data_dir) {
-        return refuse_on_error(data_dir, begin_trial(data_dir, store).await).await;
+        return refuse_on_error(data_dir, begin_trial(config, store).await).await;
     }
 
     // No old binary is left to go back to, so the node starts in any case.
@@ -77,10 +78,13 @@ pub async fn start_unconfirmed_agent(data_dir: &Path, client: Client) -> Result<
     }
 }
 
-async fn begin_trial(data_dir: &Path, store: &Store) -> Result<(), anyhow::Error> {
+async fn begin_trial(config: &NodeConfig, store: &Store) -> Result<(), anyhow::Error> {
+    let data_dir = &config.data_dir;
     if let Some(stored) = store.get(&Key(config_map::store_key()))? {
         check_confirmed(&serde_json::from_slice(&stored.json)?)?;
     }
+    upgrade_blockers::check(config, store)?;
+
     if Record::read(data_dir)?.is_none_or(|record| record.snapshot.is_none()) {
         save_snapshot(data_dir, store).await?;
     }
