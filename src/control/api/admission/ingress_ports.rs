@@ -118,7 +118,7 @@ fn check_host_ports(store: &Store, pod: &Value, node: &str) -> AdmissionResult {
         ports.find(|port| held.holds_host_port(port_at(port, "/hostPort"), text(port, "/hostIP")));
     Ok(taken.map_or(Ok(()), |port| {
         Err(format!(
-            "hostPort {} belongs to the built-in ingress on node {node}: {INGRESS_ADVICE}",
+            "hostPort {} belongs to the built-in ingress on node {node}: use an Ingress or another port, or drop --ingress",
             integer(port, "/hostPort")
         ))
     }))

@@ -95,8 +95,13 @@ fn holder<'a>(
         }
     };
     if let Some(node) = nodes.find(has_ingress) {
+        // A pool does not move a port that names its address.
+        let or_pool = match new.address {
+            Some(_) => String::new(),
+            None => format!(", or {POOL_ADVICE}"),
+        };
         return Some(format!(
-            "the built-in ingress on node {}: publish another port, or {POOL_ADVICE}. If the project's own proxy is to \
+            "the built-in ingress on node {}: publish another port{or_pool}. If the project's own proxy is to \
              have the port, start the server without --ingress",
             name_of(node)
         ));
