@@ -7,7 +7,7 @@ use coracle_client::Client;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Consent {
-    /// Do not ask before certificates are replaced with ones that clients may not trust, and keep no copies of them.
+    /// Do not ask before certificates are replaced with ones that clients may not trust.
     #[arg(short, long)]
     yes: bool,
 }
@@ -39,9 +39,9 @@ impl Consent {
         );
         if self.yes {
             eprintln!("{warning}");
-            return Ok(());
+        } else {
+            confirm::ask(&warning, "--yes")?;
         }
-        confirm::ask(&warning, "--yes")?;
 
         for id in secrets {
             if let Some(copy) = target::save_copy(client, id).await? {
