@@ -23,18 +23,27 @@ pub fn lacking_mounts(claim: &Value, namespace: &Value, deployments: &[Value]) -
     // A damaged annotation accounts for no path.
     let direct: DirectBinds =
         serde_json::from_str(annotation(claim, DIRECT_BINDS)).unwrap_or_default();
-    let mut accounted = host_paths(claim, namespace);
-    accounted.extend(direct.binds.iter().map(|bind| PathBuf::from(&bind.source)));
-    let is_accounted = |path: &Path| {
-        path.ancestors()
-            .any(|above| accounted.iter().any(|known| above.ends_with(known)))
-    };
-
-    let services = deployments
+    let services: Vec<&Value> = deployments
         .iter()
-        .filter(|deployment| deployment.field(["metadata", "labels", PROJECT]) == project);
+        .filter(|deployment| deployment.field(["metadata", "labels", PROJECT]) == project)
+        .collect();
+    let volumes = services
+        .iter()
+        .flat_map(|service| list(service, "/spec/template/spec/volumes"));
+    let mounted: Vec<&Path> = volumes
+        .map(|volume| Path::new(text(volume, "/hostPath/path")))
+        .collect();
+
+    let listed = host_paths(claim, namespace);
+    let mut accounted: Vec<&Path> = listed
+        .iter()
+        .filter_map(|path| in_full(path, &mounted))
+        .collect();
+    accounted.extend(direct.binds.iter().map(|bind| Path::new(&bind.source)));
+    let is_accounted = |path: &Path| accounted.iter().any(|known| path.starts_with(known));
+
     let mut lacking = BTreeSet::new();
-    for volume in services.flat_map(writable_volumes) {
+    for volume in services.into_iter().flat_map(writable_volumes) {
         let (on_board, export) = (text(volume, "/hostPath/path"), text(volume, "/nfs/path"));
         if holds_data(Path::new(on_board)) && !is_accounted(Path::new(on_board)) {
             lacking.insert(on_board.to_owned());
@@ -43,6 +52,17 @@ pub fn lacking_mounts(claim: &Value, namespace: &Value, deployments: &[Value]) -
         }
     }
     Vec::from_iter(lacking).join(", ")
+}
+
+/// The one directory that a listed path stands for. A relative one that fits several stands for none.
+fn in_full<'a>(listed: &'a Path, mounted: &[&'a Path]) -> Option<&'a Path> {
+    if listed.is_absolute() {
+        return Some(listed);
+    }
+    let directories = mounted.iter().flat_map(|path| path.ancestors());
+    let mut fitting = directories.filter(|directory| directory.ends_with(listed));
+    let first = fitting.next()?;
+    fitting.all(|other| other == first).then_some(first)
 }
 
 fn holds_data(path: &Path) -> bool {
@@ -149,5 +169,19 @@ mod tests {
             UP_OPTIONS: r#"{"binds": "direct", "hostPaths": ["/export"]}"#,
         }}});
         assert_eq!(lacking_mounts(&claim, &namespace, &deployments), "/srv/db");
+
+        let mut other = deployments[0].clone();
+        for volume in other["spec"]["template"]["spec"]["volumes"]
+            .as_array_mut()
+            .unwrap()
+        {
+            if volume["hostPath"]["path"] == "/srv/db" {
+                volume["hostPath"]["path"] = json!("/mnt/media/postgres");
+            }
+        }
+        assert_eq!(
+            lacking_mounts(&claim, &namespace, &[other]),
+            "/app/media, /mnt/media/postgres"
+        );
     }
 }
