@@ -3,6 +3,7 @@
 use crate::archives::{Form, Layer, Oci, arch, one_layer};
 use crate::fake_registry::{Authentication, FakeRegistry};
 use crate::store::Store;
+use coracle_image::archive_folders::ImageArchives;
 use coracle_image::{ImageError, ImageUsage};
 
 fn stock(store: &Store, name: &str, in_use: bool, now_ms: i64) -> ImageUsage {
@@ -79,6 +80,38 @@ fn an_image_that_a_person_has_imported_stays_while_it_has_a_tag() {
     store.import(&archive(b"2")).unwrap();
     collect().unwrap();
     store.images.remove("r.lan/own:1", &|_| false).unwrap();
+}
+
+#[test]
+fn an_import_of_an_earlier_version_stays_unless_a_release_has_it() {
+    let store = Store::new();
+    let archive = |name: &str| one_layer(name, Layer::new().file("x", name.as_bytes()));
+    let [own, released, again] = ["r.lan/own:1", "r.lan/app:1", "r.lan/app:2"]
+        .map(|name| store.import(&archive(name)).unwrap().remove(0).id);
+    let root = store.dir.path();
+    for offer in std::fs::read_dir(root.join("offers")).unwrap() {
+        std::fs::write(
+            offer.unwrap().path(),
+            r#"{"isPublic": true, "isImported": true}"#,
+        )
+        .unwrap();
+    }
+
+    let files = root.join("releases");
+    let known = serde_json::json!({"size": 1, "modified_seconds": 1, "images": [released]});
+    let table = serde_json::json!({files.join("a").to_str().unwrap(): known});
+    std::fs::write(root.join("image-archives.json"), table.to_string()).unwrap();
+    ImageArchives::new(Vec::new(), &files, store.images.clone(), root);
+    store
+        .images
+        .import_keeping_tags(&mut &archive("r.lan/app:2")[..])
+        .unwrap();
+
+    let is_collected = |id: String| store.images.remove_unpinned(&id, &|_| false).is_ok();
+    assert_eq!(
+        [own, released, again].map(is_collected),
+        [false, true, true]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -68,6 +68,9 @@ impl ImageArchives {
             // Earlier versions have recorded symbolic links to these files.
             let file = path.read_link().unwrap_or(path);
             if file.starts_with(requested_dir) {
+                for id in &archive.images {
+                    images.offers.attribute_to_release(id);
+                }
                 imported.insert(file.clone(), archive);
                 requested.insert(file);
             }

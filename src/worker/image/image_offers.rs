@@ -30,8 +30,8 @@ pub struct StoredOffer {
     /// Pulled without credentials, or imported: everyone may have it.
     pub is_public: bool,
     pub is_imported: bool,
-    /// It was imported, but another node or a release has it too.
-    pub is_replaceable: bool,
+    /// It was imported, but another node or a release has it too. `None`: the importer was not recorded.
+    pub is_replaceable: Option<bool>,
     /// Salt of the proofs.
     pub salt: String,
     /// Proofs of the credentials that the registry accepted for the image.
@@ -42,15 +42,16 @@ pub struct StoredOffer {
 
 impl StoredOffer {
     fn may_be_only_copy(&self) -> bool {
-        self.is_imported && !self.is_replaceable
+        self.is_imported && self.is_replaceable != Some(true)
     }
 
     /// Adds what another pull or import found out. Proofs have the same salt.
     fn merge(&mut self, other: &StoredOffer) {
-        let may_be_only_copy = self.may_be_only_copy() || other.may_be_only_copy();
+        if other.may_be_only_copy() || other.is_imported && !self.is_imported {
+            self.is_replaceable = other.is_replaceable;
+        }
         self.is_public |= other.is_public;
         self.is_imported |= other.is_imported;
-        self.is_replaceable = self.is_imported && !may_be_only_copy;
         if self.salt.is_empty() {
             self.salt.clone_from(&other.salt);
         }
@@ -137,8 +138,25 @@ impl Offers {
         if stored.as_ref() == Some(&merged) {
             return Ok(());
         }
+        self.write(id, &merged)
+    }
+
+    /// Records that a release has the image, unless a person is known to have imported it.
+    pub fn attribute_to_release(&self, id: &str) {
+        if let Some(mut offer) = self.read(id)
+            && offer.is_imported
+            && offer.is_replaceable.is_none()
+        {
+            offer.is_replaceable = Some(true);
+            if let Err(error) = self.write(id, &offer) {
+                tracing::warn!(image = id, %error, "garbage collection will keep this image");
+            }
+        }
+    }
+
+    fn write(&self, id: &str, offer: &StoredOffer) -> Result<(), ImageError> {
         // Plain data always serializes.
-        let text = serde_json::to_vec(&merged).unwrap_or_default();
+        let text = serde_json::to_vec(offer).unwrap_or_default();
         replace(&self.path(id), &text)
     }
 

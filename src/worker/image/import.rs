@@ -150,11 +150,14 @@ fn import_image(
     let offer = StoredOffer {
         is_public: true,
         is_imported: true,
-        is_replaceable: importer != Importer::Person,
+        is_replaceable: Some(importer != Importer::Person),
         documents: found.documents,
         ..StoredOffer::default()
     };
     images.offers.try_store(&image.id, &offer)?;
+    if importer == Importer::Release {
+        images.offers.attribute_to_release(&image.id);
+    }
     progress(Progress::Done {
         image: Box::new(image.clone()),
     });

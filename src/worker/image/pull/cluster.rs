@@ -157,7 +157,7 @@ impl Pull<'_> {
             offer: StoredOffer {
                 is_public: offer.is_public,
                 is_imported: offer.is_imported,
-                is_replaceable: true,
+                is_replaceable: Some(true),
                 salt: offer.salt.clone(),
                 proofs: Some(offer.proof.clone())
                     .into_iter()
