@@ -254,6 +254,8 @@ fn the_advice_about_backups_works() {
     // The stick is not mounted.
     set_schedule(schedule, "first", "sesame").must_fail_with("Confirm with --same-disk");
     assert!(!Path::new(&path("first/default")).exists());
+    let in_memory = schedule.replace("PLACE", "/dev/shm");
+    set_schedule(&in_memory, "first", "sesame").must_fail_with("is in RAM");
     set_schedule(&format!("{on_this_disk} --keep-last 1"), "first", "sesame").must();
     set_schedule(schedule, "first", "typo").must_fail_with("the schedule was not changed");
 

@@ -1,4 +1,4 @@
-//! Notices that a snapshot would land on the node's own disk, because the intended one is not mounted.
+//! Notices that a snapshot or a claim's backup would land on the node's own disk, because the intended one is not mounted.
 
 use super::BackupError;
 use coracle_host::mounts::{self, Mount};
@@ -8,6 +8,16 @@ use std::path::{Path, PathBuf};
 const FSTAB: &str = "/etc/fstab";
 /// Where systems mount sticks and shares.
 const MOUNT_DIRECTORIES: [&str; 3] = ["/media", "/mnt", "/run/media"];
+/// Where systems, and not people, mount file systems in RAM. The same goes for [`MOUNT_DIRECTORIES`] and `/run/user/UID`.
+const MEMORY_DIRECTORIES: [&str; 7] = [
+    "/",
+    "/dev",
+    "/dev/shm",
+    "/run",
+    "/run/lock",
+    "/tmp",
+    "/var/tmp",
+];
 
 /// The host's mounts, and where it expects some.
 pub struct MountPoints {
@@ -35,6 +45,16 @@ impl MountPoints {
     /// The mount point of the file system that has `path`.
     pub fn containing(&self, path: &Path) -> Option<&Path> {
         mounts::containing(&self.mounts, &resolve(path)).map(|mount| mount.point.as_path())
+    }
+
+    /// Whether `path` is in RAM that nobody has mounted for it.
+    pub fn is_in_memory(&self, path: &Path) -> bool {
+        mounts::containing(&self.mounts, &resolve(path)).is_some_and(|mount| {
+            let mut usual = MEMORY_DIRECTORIES.iter().chain(&MOUNT_DIRECTORIES);
+            matches!(mount.kind.as_str(), "tmpfs" | "ramfs" | "devtmpfs")
+                && (usual.any(|point| mount.point == Path::new(point))
+                    || mount.point.parent() == Some(Path::new("/run/user")))
+        })
     }
 
     /// The directory above `path` that should have a disk, and has none.
@@ -108,6 +128,7 @@ mod tests {
                 b"1 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
                   2 1 8:2 / /disks/ssd rw - ext4 /dev/b rw\n\
                   4 1 0:9 / /media rw - tmpfs tmpfs rw\n\
+                  5 1 0:8 / /media/ram rw - tmpfs tmpfs rw\n\
                   3 1 8:3 / /media/pi/STICK rw - vfat /dev/c rw\n",
             ),
             known: ["/disks/usb", "/disks/ssd"].map(PathBuf::from).to_vec(),
@@ -126,6 +147,15 @@ mod tests {
         ] {
             let found = host.unmounted(Path::new(path));
             assert_eq!(found.as_deref(), expected.map(Path::new), "{path}");
+        }
+
+        for (path, expected) in [
+            ("/media/stick", true),
+            ("/media/ram/backups", false),
+            ("/media/pi/STICK", false),
+            ("/tmp", false),
+        ] {
+            assert_eq!(host.is_in_memory(Path::new(path)), expected, "{path}");
         }
     }
 }

@@ -41,6 +41,10 @@ enum StepError {
     )]
     SameDisk(String),
     #[error(
+        "The backup is stored, but does not count, because {0} is in RAM. Mount a disk or choose another --repository. To accept it, run `coracle volume backup CLAIM --same-disk`."
+    )]
+    InMemory(String),
+    #[error(
         "The backup is stored, but does not count, because it lacks the writable mounts {0}. List each in `x-coracle.host_paths` to leave it out, or in `claim_paths` and import its data. Then deploy the project again."
     )]
     LacksMounts(String),
@@ -63,7 +67,7 @@ impl StepError {
         match self {
             StepError::Refused(refusal) => refusal.exit_code(),
             StepError::Damaged => EXIT_DAMAGED,
-            StepError::SameDisk(_) => EXIT_SAME_DISK,
+            StepError::SameDisk(_) | StepError::InMemory(_) => EXIT_SAME_DISK,
             StepError::LacksMounts(_) => EXIT_LACKS_MOUNTS,
             StepError::Locked => restic::EXIT_LOCKED,
             StepError::Incomplete => restic::EXIT_INCOMPLETE,
@@ -104,7 +108,7 @@ impl Progress {
     }
 }
 
-/// The controller sets most variables, the kubelet `VOLUME_RECREATED` and `CLUSTER_TIME`, and a person's command `ACCEPT_VOLUME`.
+/// The controller sets most variables, the kubelet `VOLUME_RECREATED`, `CLUSTER_TIME`, `UNMOUNTED` and `IN_MEMORY`, and a person's command `ACCEPT_VOLUME`.
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
@@ -182,22 +186,28 @@ fn is_on_same_disk() -> io::Result<bool> {
 
 /// Fails unless the backup protects all of the data. It comes last, because even such a backup is better than none.
 fn check_protection() -> Result<(), StepError> {
-    if variable("SAME_DISK").is_none() && is_on_same_disk()? {
-        return Err(StepError::SameDisk(
-            variable("DIRECTORY").unwrap_or_else(|| "the repository".to_owned()),
-        ));
+    if variable("SAME_DISK").is_none() {
+        let directory = variable("DIRECTORY").unwrap_or_else(|| "the repository".to_owned());
+        if variable("IN_MEMORY").is_some() {
+            return Err(StepError::InMemory(directory));
+        } else if is_on_same_disk()? {
+            return Err(StepError::SameDisk(directory));
+        }
     }
     variable("LEFT_OUT").map_or(Ok(()), |mounts| Err(StepError::LacksMounts(mounts)))
 }
 
 /// Says in its last line where the repository's directory is. It needs no repository.
 fn compare_disks() -> Result<(), StepError> {
-    let verdict = if is_on_same_disk()? {
-        "same-disk"
+    if let Some(point) = variable("UNMOUNTED") {
+        println!("unmounted {point}");
+    } else if variable("IN_MEMORY").is_some() {
+        println!("in-memory");
+    } else if is_on_same_disk()? {
+        println!("same-disk");
     } else {
-        "other-disk"
-    };
-    println!("{verdict}");
+        println!("other-disk");
+    }
     Ok(())
 }
 

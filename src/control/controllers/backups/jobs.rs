@@ -14,7 +14,10 @@ const DRAFT: [&str; 3] = [REPOSITORY, "open_repository", r#"run_step draft "$@""
 const SAVE: [&str; 1] = [r#"run_step save "$@""#];
 const PRUNE: [&str; 1] = [r#"run_step prune "$@""#];
 const INSPECT: [&str; 3] = [REPOSITORY, "open_repository", "run_step inspect"];
-const COMPARE_DISKS: [&str; 1] = ["run_step compare-disks"];
+const COMPARE_DISKS: [&str; 2] = [
+    r#"[ "${UNMOUNTED+set}" ] || fail 1 "Upgrade node $NODE first: its release cannot tell which disk has $DIRECTORY.""#,
+    "run_step compare-disks",
+];
 // These need no binary, so they also run on nodes of earlier releases.
 const CREATE: [&str; 3] = [REPOSITORY, "MAY_CREATE=yes", "open_repository"];
 const LIST: [&str; 2] = [REPOSITORY, include_str!("scripts/list.sh")];
@@ -119,7 +122,7 @@ impl Repository {
         self.reading_job(self.container("list", &PROBE, &[], secret), None)
     }
 
-    /// The `spec` of a Job that prints `same-disk` or `other-disk`, for the directory and the claim's data.
+    /// The `spec` of a Job that prints where the directory is: `unmounted POINT`, `in-memory`, `same-disk` as the claim's data, or `other-disk`.
     pub fn disk_job(&self, secret: &str, claim: &PersistentVolumeClaim) -> Value {
         let name = claim.metadata.name.as_deref().unwrap_or_default();
         let container = self.container("compare", &COMPARE_DISKS, &[], secret);

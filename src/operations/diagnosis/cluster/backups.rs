@@ -281,7 +281,7 @@ impl<'a> Facts<'a> {
             "the backups of claim {claim} would be lost with its disk"
         ))
         .because(format!(
-            "{directory} is on the same disk as the claim's data"
+            "{directory} is on the same disk as the claim's data, or in RAM"
         ))
         .mend("choose a place on another disk, which must be mounted")
         .command(self.command(&format!("volume backup {claim} --repository PLACE")))

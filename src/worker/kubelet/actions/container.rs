@@ -256,6 +256,12 @@ impl Worker {
         )
         .map_err(|e| config(format!("cannot identify the claim's directory: {e}")))?;
         devices.env.extend(for_backup);
+        let data_dir = ctx.dirs.pods.with_file_name("");
+        let disk =
+            volumes::repository_disk::variables(&pod, &self.volume_updates.places, &data_dir).await;
+        devices
+            .env
+            .extend(disk.map_err(|e| config(format!("cannot find the repository's disk: {e}")))?);
         let services = ctx.services.variables(&pod, &allowance.inputs).await;
         let mut services = services.map_err(|e| config(e.0))?;
         // Programs take KUBERNETES_SERVICE_HOST for a sign that they can use the API.

@@ -438,7 +438,7 @@ pub fn is_backup(pod: &Pod) -> bool {
     annotation(pod, PAUSING_CONTAINER).is_some()
 }
 
-fn runs_backup_steps(pod: &Pod) -> bool {
+pub(super) fn runs_backup_steps(pod: &Pod) -> bool {
     is_backup(pod) || annotation(pod, coracle_object::storage::INSPECTS_VOLUME).is_some()
 }
 

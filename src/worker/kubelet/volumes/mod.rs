@@ -26,6 +26,7 @@ mod ownership;
 pub(crate) mod provisioner;
 pub mod recreation;
 mod remove;
+pub(crate) mod repository_disk;
 mod tokens;
 mod trust_bundles;
 mod updates;

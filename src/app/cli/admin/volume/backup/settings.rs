@@ -29,7 +29,7 @@ pub struct SettingArgs {
     /// How much of the repository each backup reads back and verifies: a size such as 500M, a share such as 5%, or 0. At first 32M.
     #[arg(long, value_name = "AMOUNT", value_parser = parse_read_back)]
     read_back: Option<String>,
-    /// Accept that this repository is on the same disk as the claim's data, and is lost with it. =false takes that back.
+    /// Accept that this repository has no disk of its own: it is beside the claim's data, below an empty mount point or in RAM. =false takes that back.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     same_disk: Option<bool>,
 }

@@ -200,7 +200,6 @@ impl<'a> Setup<'a> {
         node: Option<&str>,
         settings: &mut Settings,
     ) -> Result<(), anyhow::Error> {
-        let claim = &self.args.claim;
         let place = self.repository.place().unwrap_or_default();
         let is_directory = self.repository.location.directory.is_some();
         if self.is_known && !self.args.accept_volume {
@@ -217,20 +216,22 @@ impl<'a> Setup<'a> {
             )?;
         }
 
-        if is_directory && !settings.allows_same_disk && self.is_on_same_disk(node).await? {
-            confirm::ask(
-                &format!(
-                    "{place} is on the same disk as the data of claim {claim}, so the backups would be lost with it. \
-                     If another disk belongs there, mount it first."
-                ),
-                "--same-disk",
-            )?;
+        if is_directory
+            && !settings.allows_same_disk
+            && let Some(warning) = self.disk_warning(node, &place).await?
+        {
+            confirm::ask(&warning, "--same-disk")?;
             settings.allows_same_disk = true;
         }
         Ok(())
     }
 
-    async fn is_on_same_disk(&self, node: Option<&str>) -> Result<bool, anyhow::Error> {
+    /// Says why the directory would not protect the data.
+    async fn disk_warning(
+        &self,
+        node: Option<&str>,
+        place: &str,
+    ) -> Result<Option<String>, anyhow::Error> {
         let name = self.job_name();
         let claim = coracle_client::codecs::from_value(self.claim)?;
         let mut spec = self.repository.location.disk_job(&name, &claim);
@@ -250,11 +251,24 @@ impl<'a> Setup<'a> {
             .repository
             .run(self.objects, &name, &spec, None)
             .await?;
-        match output.lines().last() {
-            Some("same-disk") => Ok(true),
-            Some("other-disk") => Ok(false),
-            _ => bail!("job {name} says: {}", output.trim()),
-        }
+        let verdict = output.lines().last().unwrap_or_default();
+        Ok(Some(
+            match verdict.split_once(' ').unwrap_or((verdict, "")) {
+                ("other-disk", _) => return Ok(None),
+                ("unmounted", point) => format!(
+                    "No disk is mounted at {point}, so the backups would be lost with the node's own disk. Mount it first."
+                ),
+                ("in-memory", _) => {
+                    format!("{place} is in RAM, so the backups would be lost at the next reboot.")
+                }
+                ("same-disk", _) => format!(
+                    "{place} is on the same disk as the data of claim {}, so the backups would be lost with it. \
+                 If another disk belongs there, mount it first.",
+                    self.args.claim
+                ),
+                _ => bail!("job {name} says: {}", output.trim()),
+            },
+        ))
     }
 
     fn job_name(&self) -> String {
