@@ -1,6 +1,7 @@
 //! Manifests in a folder of a server.
 
-use crate::common::{TestNode, eventually};
+use crate::common::{TestNode, eventually, eventually_after};
+use std::time::Duration;
 
 tests![
     a_folder_becomes_objects_and_what_vanishes_is_removed,
@@ -17,6 +18,23 @@ spec:
   names: {kind: Boat, plural: boats}
   versions:
   - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}
+";
+const OPERATOR: &str = "---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: operator, namespace: shop}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: view}
+subjects: [{kind: ServiceAccount, name: default, namespace: shop}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: operator, namespace: shop}
+spec:
+  replicas: 0
+  selector: {matchLabels: {app: operator}}
+  template:
+    metadata: {labels: {app: operator}}
+    spec: {containers: [{name: c, image: coracle.local/hello}]}
 ";
 const SITE: &str = "namespace: shop
 configMapGenerator: [{name: site, literals: [a=b]}]
@@ -108,6 +126,16 @@ fn a_folder_becomes_objects_and_what_vanishes_is_removed() {
     write("data.yaml", with_owner("new").as_bytes());
     node.wait_for("default", "pvc/new", "{.metadata.name}", "new");
 
+    // An operator's custom resource has a finalizer, and is in another file.
+    write("kinds.yaml", format!("{KINDS}{OPERATOR}").as_bytes());
+    node.wait_for("shop", "deployment/operator", "{.spec.replicas}", "0");
+    let set_finalizers = |names: &str| {
+        let patch = format!(r#"{{"metadata": {{"finalizers": [{names}]}}}}"#);
+        node.kubectl(&["patch", "boat/coracle", "--type=merge", "-p", &patch])
+            .must();
+    };
+    set_finalizers(r#""example.com/sink""#);
+
     // A missing folder removes nothing, an empty one everything but data.
     let away = folder.with_file_name("away");
     std::fs::rename(&folder, &away).expect("the folder");
@@ -138,6 +166,23 @@ fn a_folder_becomes_objects_and_what_vanishes_is_removed() {
         .must_say("persistentvolumeclaim/old")
         .must_say("namespace/shop")
         .must_say("customresourcedefinition/boats.example.com");
+
+    // The operator stays until its custom resource is gone.
+    node.kubectl(&["delete", "boat/coracle", "--wait=false"])
+        .must();
+    let operator = [
+        "get",
+        "-n=shop",
+        "deployment/operator",
+        "rolebinding/operator",
+        "-o=name",
+    ];
+    node.kubectl(&operator).must();
+    set_finalizers("");
+    assert!(eventually_after(Duration::from_secs(15), || node
+        .kubectl(&operator)
+        .stdout
+        .is_empty()));
     assert!(!node.log().contains("panicked"), "{}", node.log());
     node.reset().must();
 }

@@ -1,6 +1,6 @@
 //! The objects that stay when their file is gone, because deleting them may delete data.
 
-use crate::manifest::{ObjectId, RELEASE};
+use crate::manifest::ObjectId;
 use crate::objects::{ORIGIN, Objects, RESOURCE_POLICY};
 use coracle_client::{Client, ClientError, ListParams, optional};
 use coracle_object::data_holders::KINDS;
@@ -52,7 +52,7 @@ fn owners(object: &Value) -> Vec<(String, ObjectId)> {
     lasting.map(entry).collect()
 }
 
-/// The entry of a folder that has applied the object, if a person has to decide about it once no Manifest lists it.
+/// The entry of a folder, or the release, that has applied the object, if a person has to decide about it once no Manifest lists it.
 pub fn entry_of<'a>(kind: &str, object: &'a Value) -> Option<&'a str> {
     let annotations = object.field(["metadata", "annotations"]);
     let entry = annotations.field(ORIGIN).as_str()?;
@@ -64,12 +64,13 @@ pub fn entry_of<'a>(kind: &str, object: &'a Value) -> Option<&'a str> {
         kind == "Namespace" && PERMANENT_NAMESPACES.contains(&text(object, "/metadata/name"));
     let is_decided = annotations.field(RESOURCE_POLICY) == "keep"
         || present(object, "/metadata/deletionTimestamp");
-    (entry != RELEASE && !is_copy && !is_permanent && !is_decided).then_some(entry)
+    (!is_copy && !is_permanent && !is_decided).then_some(entry)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::manifest::RELEASE;
     use serde_json::json;
 
     #[test]
@@ -81,12 +82,12 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_folder_has_applied_is_reported() {
+    fn only_what_a_folder_or_release_has_applied_is_reported() {
         let own = json!({ORIGIN: "a.yaml"});
         for (metadata, expected) in [
             (json!({"annotations": own}), Some("a.yaml")),
             (json!({}), None),
-            (json!({"annotations": {ORIGIN: RELEASE}}), None),
+            (json!({"annotations": {ORIGIN: RELEASE}}), Some(RELEASE)),
             (
                 json!({"annotations": {ORIGIN: "a.yaml", RESOURCE_POLICY: "keep"}}),
                 None,

@@ -5,12 +5,13 @@
 //!
 //! - What vanished from a folder is removed, if it came from there and takes no data along. A folder that cannot be read removes nothing.
 //! - Objects are listed in the Manifest before they are created, and until they are gone.
-//! - While nothing changes, nothing is read, requested or written.
+//! - While nothing changes, nothing is read, requested or written, except to see whether a kept object is gone.
 
 mod absence;
 mod charts;
 pub mod compose;
 mod decide;
+pub mod dependencies;
 pub mod documents;
 mod folder;
 pub mod kept;

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const APPLY: &str = "application/apply-patch+yaml";
 pub(crate) const JSON: &str = "application/json";
 const BEING_DELETED: &str = "is being deleted";
-const DEFINITION: &str = "CustomResourceDefinition";
+pub(crate) const DEFINITION: &str = "CustomResourceDefinition";
 pub const FIELD_MANAGER: &str = "coracle-manifests";
 /// It names the Manifest of the object's source file. Deleting that file deletes the object, unless it may have data.
 /// - On: Any object

@@ -195,7 +195,8 @@ impl Sync {
         self.load_manifests().await?;
         let items = self.items(folders);
         if items.is_empty() {
-            return Ok(None);
+            self.sweep().await?;
+            return Ok(self.next);
         }
         if !self.has_kind {
             let created = Objects::new(&self.client, manifest::PLURAL)
@@ -277,6 +278,7 @@ impl Sync {
         let names: BTreeSet<&str> = items.iter().map(|item| item.name.as_str()).collect();
         self.failures
             .retain(|name, _| names.contains(name.as_str()));
+        self.sweep().await?;
         Ok(self.next)
     }
 

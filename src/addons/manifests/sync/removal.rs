@@ -1,24 +1,47 @@
 //! Removes the objects of entries that vanished or changed.
 
 use super::{JSON, Sync};
-use crate::manifest::{COLLECTION, Manifest, ObjectId, Progress};
+use crate::dependencies;
+use crate::manifest::{COLLECTION, Manifest, ObjectId, Progress, RELEASE};
 use crate::objects::{ObjectError, Objects};
 use coracle_client::{ClientError, DeleteParams, encode_segment};
 use http::Method;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How soon the dependencies of a kept object follow it.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
 
 impl Sync {
     pub(super) async fn remove_objects(
         &self,
         name: &str,
-        ids: Vec<ObjectId>,
+        mut ids: Vec<ObjectId>,
     ) -> Vec<(ObjectId, ObjectError)> {
         if ids.is_empty() {
             return Vec::new();
         }
+        match Box::pin(dependencies::hold(&self.client, name, &ids)).await {
+            Ok(needed) => ids.retain(|id| !needed.contains(id)),
+            Err(error) => {
+                let failed = |id: ObjectId| (id.clone(), ObjectError::new(&id, &error));
+                return ids.into_iter().map(failed).collect();
+            }
+        }
+
         let others = self.manifests.values();
         let others = others.filter(|other| other.metadata.name != name);
         let others: Vec<&Manifest> = others.collect();
         Objects::new(&self.client, name).remove(ids, &others).await
+    }
+
+    /// Removes what kept objects have needed until they were deleted.
+    pub(super) async fn sweep(&mut self) -> Result<(), ClientError> {
+        let is_own = |entry: &str| entry != RELEASE;
+        if self.has_kind && Box::pin(dependencies::sweep(&self.client, is_own)).await? {
+            self.wake_at(Instant::now() + SWEEP_INTERVAL);
+        }
+        Ok(())
     }
 
     /// Removes an entry's objects, then its Manifest.

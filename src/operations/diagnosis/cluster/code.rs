@@ -266,7 +266,7 @@ coracle_node_health::codes! {
     /// - Fix: Change the port, extend the pool, remove the class, or let the leader update Services.
     /// - Section: Network
     LoadBalancerPending,
-    /// Objects have left the manifests folder, and stay because deleting them may delete data.
+    /// Objects have left the manifests folder or the release, and stay because deleting them may delete data.
     /// - Severity: watch
     /// - Fix: Put the file back, or delete them with `kubectl`. To keep one, remove its annotation `coracle.dev/manifest`.
     /// - Section: Workloads

@@ -86,7 +86,7 @@ impl Inventory {
     }
 }
 
-/// Finds the objects that a folder has applied, and that no Manifest lists any more.
+/// Finds the objects that a folder or a release has applied, and that no Manifest lists any more.
 #[derive(Debug, Default)]
 pub struct Kept {
     /// With the names of their Manifests.
@@ -112,11 +112,16 @@ impl Kept {
         }
 
         let problem = |(entry, kept): (&str, Vec<ObjectName>)| {
+            let (source, place) = if entry == RELEASE {
+                ("the release".to_owned(), "release")
+            } else {
+                (format!("the manifest {entry}"), "folder")
+            };
             let cause = Cause::new(format!(
-                "objects have left the manifest {entry}, and stay because they may have data: {}",
+                "objects have left {source}, and stay because they may have data, or one with data needs them: {}",
                 first_names(&kept)
             ))
-            .mend("to use them again, put them back into the folder")
+            .mend(format!("to use them again, put them back into the {place}"))
             .mend("or delete them with their data: `coracle delete KIND/NAME`; a namespace takes all its objects along")
             .mend(format!("or keep them without this warning: `coracle annotate KIND/NAME {ORIGIN}-`"));
             let problem = Problem::without_object(Code::ManifestDataKept, Severity::Watch, cause);

@@ -10,6 +10,7 @@ use super::{
 use crate::channel::Release;
 use coracle_client::{Client, ClientError};
 use coracle_manifests::compose::change::SPARE_NAMESPACE;
+use coracle_manifests::dependencies;
 use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::{Needed, ObjectError, Objects};
 use coracle_object::json_fields::{FieldsMut, present, text};
@@ -44,10 +45,11 @@ pub async fn survey(
 
     let in_folders = inventory::of_folders(client).await?;
     let staying: BTreeSet<Identity> = ids.iter().chain(&in_folders).map(Identity::of).collect();
-    for id in &survey.listed {
-        if !staying.contains(&Identity::of(id)) {
-            survey.dropped.extend(api.get(id).await?);
-        }
+    let mut leaving = survey.listed.clone();
+    leaving.retain(|id| !staying.contains(&Identity::of(id)));
+    let needed = Box::pin(dependencies::hold(client, RELEASE, &leaving)).await?;
+    for id in leaving.iter().filter(|id| !needed.contains(id)) {
+        survey.dropped.extend(api.get(id).await?);
     }
     claims::spare_owners(client, &mut survey.dropped).await?;
 

@@ -15,6 +15,8 @@ use crate::sealing::SiteKey;
 use crate::source::Visit;
 use coracle_client::informer::{self, Event};
 use coracle_host::back_off::exponential;
+use coracle_manifests::dependencies;
+use coracle_manifests::manifest::RELEASE;
 use coracle_node_health::HostCode;
 use coracle_node_health::duties::Duty;
 use coracle_object::clock;
@@ -373,6 +375,10 @@ impl Follower<'_> {
             status.namespaces = namespaces;
             status.delay.take_if(|_| is_well);
         })
+        .await?;
+        Box::pin(dependencies::sweep(&self.site.client, |entry| {
+            entry == RELEASE
+        }))
         .await?;
 
         if is_well {
