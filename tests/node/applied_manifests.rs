@@ -127,6 +127,8 @@ fn a_folder_becomes_objects_and_what_vanishes_is_removed() {
     node.wait_for("default", "pvc/new", "{.metadata.name}", "new");
 
     // An operator's custom resource has a finalizer, and is in another file.
+    write("b.yaml", boat.as_bytes());
+    node.wait_for("default", "boat/coracle", "{.kind}", "Boat");
     write("kinds.yaml", format!("{KINDS}{OPERATOR}").as_bytes());
     node.wait_for("shop", "deployment/operator", "{.spec.replicas}", "0");
     let set_finalizers = |names: &str| {
