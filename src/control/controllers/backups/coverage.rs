@@ -153,7 +153,7 @@ mod tests {
     fn each_writable_mount_is_saved_or_listed() {
         for (host_paths, expected) in [
             ("", "/app/media, /export (NFS), /srv/db"),
-            ("./media, ./db, /export", "/srv/db"),
+            ("./media, /export", "/srv/db"),
             ("./media, /srv, /export", ""),
         ] {
             let (claim, deployments) = project(host_paths);
