@@ -1,9 +1,9 @@
 //! The objects that stay when their file is gone, because deleting them may delete data.
 
-use crate::manifest::ObjectId;
+use crate::manifest::{ObjectId, RELEASE};
 use crate::objects::{ORIGIN, Objects, RESOURCE_POLICY};
 use coracle_client::{Client, ClientError, ListParams, optional};
-use coracle_object::data_holders::KINDS;
+use coracle_object::data_holders::{KINDS, is_data_kind};
 use coracle_object::json_fields::{Fields, boolean, list, present, text};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -62,7 +62,9 @@ pub fn entry_of<'a>(kind: &str, object: &'a Value) -> Option<&'a str> {
     let is_copy = owners.any(|owner| boolean(owner, "/controller"));
     let is_permanent =
         kind == "Namespace" && PERMANENT_NAMESPACES.contains(&text(object, "/metadata/name"));
-    let is_decided = annotations.field(RESOURCE_POLICY) == "keep"
+    // `release build` sets the policy of these kinds itself.
+    let is_automatic = entry == RELEASE && is_data_kind(kind);
+    let is_decided = annotations.field(RESOURCE_POLICY) == "keep" && !is_automatic
         || present(object, "/metadata/deletionTimestamp");
     (!is_copy && !is_permanent && !is_decided).then_some(entry)
 }
@@ -70,7 +72,6 @@ pub fn entry_of<'a>(kind: &str, object: &'a Value) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manifest::RELEASE;
     use serde_json::json;
 
     #[test]
@@ -87,7 +88,10 @@ mod tests {
         for (metadata, expected) in [
             (json!({"annotations": own}), Some("a.yaml")),
             (json!({}), None),
-            (json!({"annotations": {ORIGIN: RELEASE}}), Some(RELEASE)),
+            (
+                json!({"annotations": {ORIGIN: RELEASE, RESOURCE_POLICY: "keep"}}),
+                Some(RELEASE),
+            ),
             (
                 json!({"annotations": {ORIGIN: "a.yaml", RESOURCE_POLICY: "keep"}}),
                 None,
