@@ -188,10 +188,13 @@ fn name_parts(path: &str) -> impl Iterator<Item = &str> {
     path.rsplit('/').next().unwrap_or_default().split('.')
 }
 
-/// Such as `.env.local` and `db.env`.
+/// Such as `.env.local` and `db.env`, also with the marks of editors' and people's copies: `.env~`, `.env-old`.
 fn is_named_like_variables(path: &str) -> bool {
-    let parts: Vec<&str> = name_parts(path).collect();
-    matches!(parts.as_slice(), ["", "env", ..] | [_, .., "env"])
+    let mut extensions = name_parts(path).skip(1);
+    extensions.any(|extension| {
+        let mut words = extension.split(|letter: char| !letter.is_ascii_alphabetic());
+        matches!(words.next(), Some("env" | "envrc"))
+    })
 }
 
 fn is_example(path: &str) -> bool {
