@@ -17,15 +17,15 @@ pub struct ServerName {
     ports: Vec<u16>,
 }
 
+/// It does not quote the text, which may be a misplaced token, and would reach the log and the boot partition.
 #[derive(Debug, thiserror::Error)]
-#[error("{0:?} is not a server such as 192.168.1.10, boat.local:7443 or https://boat:6443")]
-pub struct InvalidServerName(String);
+#[error("a server to join must look like 192.168.1.10, boat.local:7443 or https://boat:6443")]
+pub struct InvalidServerName;
 
 impl FromStr for ServerName {
     type Err = InvalidServerName;
 
     fn from_str(text: &str) -> Result<ServerName, InvalidServerName> {
-        let invalid = || InvalidServerName(text.to_owned());
         let url = text.trim().split_once("://");
         let authority = url
             .map_or(text.trim(), |(_, rest)| rest)
@@ -36,9 +36,10 @@ impl FromStr for ServerName {
                 .is_some_and(|bare| bare.parse::<IpAddr>().is_ok())
         };
         let (host, port) = match authority.rsplit_once(':') {
-            Some((host, port)) if !is_address(authority) && !authority.ends_with(']') => {
-                (host, Some(port.parse::<u16>().map_err(|_| invalid())?))
-            }
+            Some((host, port)) if !is_address(authority) && !authority.ends_with(']') => (
+                host,
+                Some(port.parse::<u16>().map_err(|_| InvalidServerName)?),
+            ),
             _ => (authority, None),
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -47,7 +48,7 @@ impl FromStr for ServerName {
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         if !is_name && !is_address(host) {
-            return Err(invalid());
+            return Err(InvalidServerName);
         }
         let ports = match port {
             None => vec![PORT],

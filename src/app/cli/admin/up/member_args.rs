@@ -216,4 +216,14 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn a_misplaced_token_is_not_quoted() {
+        let swapped = plan(&["Kab::id.sesame".into()], Some("boat"), Role::Agent, None);
+        let message = format!("{:#}", swapped.err().unwrap());
+        assert!(
+            message.contains("boat.local") && !message.contains("sesame"),
+            "{message}"
+        );
+    }
 }
