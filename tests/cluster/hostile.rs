@@ -215,7 +215,7 @@ fn malformed_messages() -> Vec<Vec<u8>> {
 fn noise_and_floods_leave_members_and_newcomers_alone() {
     let mut lab = Lab::cluster(1, 1);
     let (to, from) = (mesh_address(&lab), lab.host());
-    let token = lab.token(&[]);
+    let token = lab.token(&["--role=agent"]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let flights = runtime.block_on(stranger::first_flights(from, FLIGHTS));
     let (before, start) = (memory_kib(&lab.nodes[0]), Instant::now());

@@ -127,7 +127,9 @@ fn start(node: &mut TestNode, url: &str, authority: Option<&str>, release_key: &
     node.options = options.split(' ').map(str::to_owned).collect();
     node.up();
 
-    let alerts = format!("alerts set {url}/alert --after=1h{}", trusting("ca-file"));
+    // An empty value clears the authority of the previous situation.
+    let authority = authority.unwrap_or_default();
+    let alerts = format!("alerts set {url}/alert --after=1h --ca-file={authority}");
     node.coracle(&alerts.split(' ').collect::<Vec<_>>()).must();
 }
 
