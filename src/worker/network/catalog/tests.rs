@@ -47,7 +47,8 @@ fn parses_services() {
     assert_eq!(balanced.ports.len(), 2);
     assert_eq!(balanced.ports[0].node_port, Some(30080));
     assert_eq!(balanced.ports[1].protocol, Protocol::Udp);
-    assert_eq!(balanced.source_ranges.len(), 2);
+    let ranges = format!("{:?}", balanced.source_ranges);
+    assert_eq!(ranges, "[10.0.0.0/8, fd00::/8, 0.0.0.0/32]");
     assert_eq!(
         *balanced.load_balancer_ips,
         ["192.168.1.9".parse::<std::net::IpAddr>().unwrap()]
