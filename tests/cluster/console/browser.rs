@@ -125,7 +125,8 @@ impl Browser {
 
     /// The value of a JavaScript expression.
     pub fn evaluate(&self, expression: &str) -> Value {
-        let request = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
+        let request =
+            json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
         self.call("Runtime.evaluate", request)["result"]["value"].take()
     }
 
