@@ -221,7 +221,10 @@ fn change_the_authority_and_back(site: &Site) {
         .must_fail_with("default/shop, default/twin");
     site.coracle("tls local --domain=shop.site.test --yes")
         .must_say("domain: (none) -> shop.site.test");
-    site.coracle("get secrets").must_say("shop-replaced-");
+    let secrets = site.coracle("get secrets").must().stdout;
+    let mut names = secrets.split_whitespace();
+    let copy = names.find(|name| name.starts_with("shop-replaced-"));
+    assert_eq!(site.certificate(copy.expect(&secrets)), public);
     site.coracle("tls local").must_say("No setting has changed");
 
     let local = site.await_other_certificate("shop", &public);
