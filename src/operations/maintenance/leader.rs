@@ -84,14 +84,7 @@ impl Leader {
             return Ok(false);
         }
 
-        let mut facts = Facts::read(&self.client).await?;
-        if record.turns.values().any(needs_pods) {
-            facts.read_pods(&self.client).await?;
-        }
-        let observations = self.observe(&record, &facts).await?;
-
-        let now = coracle_object::clock::now().as_second();
-        let actions = turns::advance(&mut record, &facts, &observations, now);
+        let actions = self.advance(&mut record).await;
         let before = stored.state().0.clone();
         stored.replace(Record(record.clone())).await?;
         // Nothing is done for a turn that has been cancelled meanwhile, or by a leader that has been replaced.
@@ -111,45 +104,76 @@ impl Leader {
         Ok(true)
     }
 
-    async fn observe(
-        &mut self,
-        record: &Maintenance,
-        facts: &Facts,
-    ) -> Result<BTreeMap<String, Observation>, ClientError> {
+    /// A turn whose facts cannot be read says so, and holds up no other.
+    async fn advance(&mut self, record: &mut Maintenance) -> Vec<(String, Action)> {
+        let facts = self.read_facts(record).await;
         let mut observations = BTreeMap::new();
+        let mut errors = Vec::new();
         for (node, turn) in record.turns.iter().filter(|(_, turn)| turn.is_open()) {
             // The wait for earlier turns does not count.
-            if turn.phase == Phase::Waiting && !turns::is_next(record, facts, node) {
+            let is_next = |facts| turns::is_next(record, facts, node);
+            if turn.phase == Phase::Waiting && facts.as_ref().is_ok_and(|facts| !is_next(facts)) {
                 self.phases.remove(node);
                 continue;
             }
-            let mut seen = Observation {
-                elapsed: self.time_in_phase(node, turn),
-                failure: self.failures.get(node).cloned(),
-                ..Observation::default()
-            };
 
-            if turn.phase == Phase::Cordoning {
-                let copy = ClusterCopy::read(&self.client).await?;
-                seen.plan =
-                    Some(Plan::read(&self.client, &copy, facts, (node, turn.purpose)).await?);
-            }
-            if (turn.purpose, turn.phase) == (Purpose::Reboot, Phase::Draining)
-                && turn.moving.is_empty()
-            {
-                seen.host = Some(ask_for_reboot(&self.client, node, &HostStep::CheckReboot).await);
-            }
-            let counted = turn.working.iter().filter(|_| needs_pods(turn));
-            for (workload, before) in counted {
-                if facts.count_working(workload) < *before
-                    && let Some(replicas) = replicas(&self.client, workload).await?
-                {
-                    seen.replicas.insert(workload.clone(), replicas);
+            let elapsed = self.time_in_phase(node, turn);
+            let seen = match &facts {
+                Ok(facts) => (self.observe(node, turn, facts).await).map_err(|e| e.to_string()),
+                Err(error) => Err(error.to_string()),
+            };
+            match seen {
+                Ok(seen) => {
+                    observations.insert(node.clone(), Observation { elapsed, ..seen });
                 }
+                Err(error) => errors.push((node.clone(), elapsed, error)),
             }
-            observations.insert(node.clone(), seen);
         }
-        Ok(observations)
+
+        let now = coracle_object::clock::now().as_second();
+        for (node, elapsed, error) in errors {
+            turns::interrupt(record, &node, &error, elapsed, now);
+        }
+        facts.map_or_default(|facts| turns::advance(record, &facts, &observations, now))
+    }
+
+    async fn read_facts(&self, record: &Maintenance) -> Result<Facts, ClientError> {
+        let mut facts = Facts::read(&self.client).await?;
+        if record.turns.values().any(needs_pods) {
+            facts.read_pods(&self.client).await?;
+        }
+        Ok(facts)
+    }
+
+    async fn observe(
+        &self,
+        node: &str,
+        turn: &Turn,
+        facts: &Facts,
+    ) -> Result<Observation, ClientError> {
+        let mut seen = Observation {
+            failure: self.failures.get(node).cloned(),
+            ..Observation::default()
+        };
+
+        if turn.phase == Phase::Cordoning {
+            let copy = ClusterCopy::read(&self.client).await?;
+            seen.plan = Some(Plan::read(&self.client, &copy, facts, (node, turn.purpose)).await?);
+        }
+        if (turn.purpose, turn.phase) == (Purpose::Reboot, Phase::Draining)
+            && turn.moving.is_empty()
+        {
+            seen.host = Some(ask_for_reboot(&self.client, node, &HostStep::CheckReboot).await);
+        }
+        let counted = turn.working.iter().filter(|_| needs_pods(turn));
+        for (workload, before) in counted {
+            if facts.count_working(workload) < *before
+                && let Some(replicas) = replicas(&self.client, workload).await?
+            {
+                seen.replicas.insert(workload.clone(), replicas);
+            }
+        }
+        Ok(seen)
     }
 
     fn time_in_phase(&mut self, node: &str, turn: &Turn) -> Duration {

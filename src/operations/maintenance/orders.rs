@@ -10,7 +10,7 @@ use crate::turns;
 use coracle_client::Client;
 use coracle_client::stored::Stored;
 use coracle_records::host_step::HostStep;
-use coracle_records::maintenance::{Maintenance, Order, Preview, Purpose, Turn};
+use coracle_records::maintenance::{Maintenance, Order, Phase, Preview, Purpose, Turn};
 use coracle_scheduler::ClusterCopy;
 use futures::{FutureExt, StreamExt};
 use std::collections::BTreeSet;
@@ -19,8 +19,27 @@ use std::collections::BTreeSet;
 const WRITE_TRIES: usize = 5;
 const NODES_AT_ONCE: usize = 16;
 
+/// Checks each "safe" again, because a leader that cannot store a change cannot withdraw it.
 pub async fn read(client: &Client) -> Result<Maintenance, Error> {
-    Ok(Stored::<Record>::load(client).await?.into_state().0)
+    let stored = Stored::<Record>::load(client).await?.into_state().0;
+    let is_safe = |turn: &Turn| turn.phase == Phase::Safe;
+    if !stored.turns.values().any(is_safe) {
+        return Ok(stored);
+    }
+
+    let facts = Facts::read(client).await;
+    let now = coracle_object::clock::now().as_second();
+    let mut record = stored.clone();
+    for (node, turn) in record.turns.iter_mut().filter(|(_, turn)| is_safe(turn)) {
+        let reasons = match &facts {
+            Ok(facts) => sentences(node, &hazards(node, turn.purpose, &stored, facts)),
+            Err(error) => vec![format!("The cluster cannot be read: {error}")],
+        };
+        if !reasons.is_empty() {
+            turns::withdraw_safety(turn, &reasons.join(" "), now);
+        }
+    }
+    Ok(record)
 }
 
 pub async fn preview(client: &Client, order: &Order) -> Result<Preview, Error> {

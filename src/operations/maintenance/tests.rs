@@ -412,3 +412,21 @@ fn a_copy_that_was_behind_at_the_reboot_counts_too() {
     site.add_volume(CopyState::Current);
     assert_eq!(site.pass(SETTLE_TIME), [Done]);
 }
+
+#[test]
+fn an_unreadable_cluster_is_not_safe_and_uses_up_the_time_of_a_reboot() {
+    let mut site = Site::new("a b c", "");
+    site.order(SwitchOff, "b");
+    assert_eq!(site.settle(), [Safe]);
+    turns::interrupt(&mut site.record, "b", "no members", Duration::ZERO, 0);
+    let turn = &site.record.turns["b"];
+    assert_eq!(turn.phase, Needed);
+    assert!(turn.message.ends_with("no members"), "{}", turn.message);
+    assert_eq!(site.settle(), [Safe]);
+
+    let mut site = Site::new("a b c", "");
+    site.order(Reboot, "b c");
+    assert_eq!(site.settle(), [Rebooting, Waiting]);
+    turns::interrupt(&mut site.record, "b", "no members", REBOOT_TIMEOUT, 0);
+    assert_eq!(site.settle(), [Failed, Cancelled]);
+}

@@ -69,7 +69,6 @@ pub fn advance(
             continue;
         }
 
-        let had_ended = turn.phase.has_ended();
         if let Some(node) = facts.nodes.get(&name) {
             let hazards = hazards(&name, turn.purpose, record, facts);
             let step = Step {
@@ -90,17 +89,61 @@ pub fn advance(
             turn.enter(Phase::Cancelled, "The node has left the cluster.", now);
         }
 
-        let is_aborted = !had_ended && matches!(turn.phase, Phase::Failed | Phase::Cancelled);
-        if is_aborted && turn.purpose == Purpose::Reboot {
-            cancel_waiting(
-                record,
-                &format!("It was not rebooted, because the reboot of {name} has not succeeded."),
-                now,
-            );
-        }
-        record.turns.insert(name, turn);
+        store(record, name, turn, now);
     }
     actions
+}
+
+/// A reboot that does not succeed stops the later ones.
+fn store(record: &mut Maintenance, name: String, turn: Turn, now: i64) {
+    let had_ended = (record.turns.get(&name)).is_some_and(|old| old.phase.has_ended());
+    let is_aborted = !had_ended && matches!(turn.phase, Phase::Failed | Phase::Cancelled);
+    if is_aborted && turn.purpose == Purpose::Reboot {
+        let message =
+            format!("It was not rebooted, because the reboot of {name} has not succeeded.");
+        cancel_waiting(record, &message, now);
+    }
+    record.turns.insert(name, turn);
+}
+
+/// The leader cannot read what the node's turn depends on. So the board is not safe, and a reboot's time runs on.
+pub fn interrupt(record: &mut Maintenance, node: &str, error: &str, elapsed: Duration, now: i64) {
+    let open = record
+        .turns
+        .get(node)
+        .filter(|turn| !turn.phase.has_ended());
+    let Some(mut turn) = open.cloned() else {
+        return;
+    };
+
+    let reason = format!("The leader cannot read the cluster: {error}");
+    match turn.phase {
+        Phase::Safe | Phase::Needed => withdraw_safety(&mut turn, &reason, now),
+        // Nothing tells whether it waits for an earlier turn.
+        Phase::Waiting => turn.message = reason,
+        _ => wait(&mut turn, reason, elapsed, now),
+    }
+    store(record, node.to_owned(), turn, now);
+}
+
+pub fn withdraw_safety(turn: &mut Turn, reason: &str, now: i64) {
+    let message = format!("It is not safe to switch off. {reason}");
+    turn.enter(Phase::Needed, message, now);
+}
+
+/// Stays in the phase. A reboot fails once it has done so for too long.
+fn wait(turn: &mut Turn, reason: String, elapsed: Duration, now: i64) {
+    let limit = match turn.phase {
+        Phase::Rebooting => REBOOT_TIMEOUT,
+        _ => PHASE_TIMEOUT,
+    };
+    if turn.purpose == Purpose::Reboot && elapsed >= limit {
+        let minutes = limit.as_secs() / 60;
+        let message = format!("Its reboot was given up after {minutes} minutes. {reason}");
+        turn.enter(Phase::Failed, message, now);
+    } else {
+        turn.message = reason;
+    }
 }
 
 /// A reboot that has begun on the board goes on. A turn that has ended is forgotten, which ends its report.
@@ -194,21 +237,8 @@ impl Step<'_> {
         actions
     }
 
-    /// Stays in the phase. A reboot fails once it has done so for too long.
     fn wait(&self, turn: &mut Turn, reason: String) -> Vec<Action> {
-        let limit = match turn.phase {
-            Phase::Rebooting => REBOOT_TIMEOUT,
-            _ => PHASE_TIMEOUT,
-        };
-        if turn.purpose == Purpose::Reboot && self.seen.elapsed >= limit {
-            let message = format!(
-                "Its reboot was given up after {} minutes. {reason}",
-                limit.as_secs() / 60
-            );
-            turn.enter(Phase::Failed, message, self.now);
-        } else {
-            turn.message = reason;
-        }
+        wait(turn, reason, self.seen.elapsed, self.now);
         Vec::new()
     }
 
@@ -368,11 +398,7 @@ impl Step<'_> {
 
     fn judge_safety(&self, turn: &mut Turn) -> Vec<Action> {
         if let Some(needs) = self.needs() {
-            turn.enter(
-                Phase::Needed,
-                format!("It is not safe to switch off. {needs}"),
-                self.now,
-            );
+            withdraw_safety(turn, &needs, self.now);
             return Vec::new();
         }
 
