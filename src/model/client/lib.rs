@@ -17,6 +17,7 @@ pub mod reasons;
 pub mod recorder;
 pub mod resolve;
 pub mod retry;
+pub mod revisions;
 pub mod server_time;
 pub mod status_texts;
 pub mod stored;

@@ -17,6 +17,7 @@ use crate::print::result::ResultPrinter;
 use crate::select::{SelectArgs, SelectedObject, Selection, select};
 use clap::Subcommand;
 use coracle_client::PatchType;
+use coracle_client::revisions;
 use coracle_object::duration::parse_seconds;
 use coracle_object::json_fields::{FieldsMut, at, boolean};
 use serde_json::{Value, json};
@@ -187,17 +188,21 @@ async fn change(
     Ok(changing.await)
 }
 
-/// Restarts the pods by changing the timestamp annotation in the template.
 fn restart(chosen: &SelectedObject, now: jiff::Timestamp) -> Result<Value, anyhow::Error> {
     ensure_supported(chosen, "restarting is not supported")?;
     anyhow::ensure!(
         !boolean(&chosen.object, "/spec/paused"),
         "can't restart paused deployment (run rollout resume first)"
     );
-    let now = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-    Ok(
-        json!({"spec": {"template": {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": now}}}}}),
-    )
+    Ok(revisions::restart_patch(now))
+}
+
+async fn revisions_of(
+    session: &Session,
+    chosen: &SelectedObject,
+) -> Result<Vec<revisions::Revision>, coracle_client::ClientError> {
+    let kind = &chosen.reference.resource.kind;
+    revisions::fetch(&session.client, kind, &chosen.object).await
 }
 
 fn pause(chosen: &SelectedObject, paused: bool) -> Result<Value, anyhow::Error> {
@@ -266,7 +271,7 @@ async fn print_history(
         "revision must be a positive integer: {}",
         args.revision
     );
-    let revisions = history::fetch(session, chosen).await?;
+    let revisions = revisions_of(session, chosen).await?;
     if let Some(format) = &args.output {
         for revision in history::select(&revisions, args.revision)? {
             if *format == ObjectFormat::Yaml {
@@ -300,7 +305,7 @@ async fn undo(
     printer: &ResultPrinter<'_>,
 ) -> Result<(), anyhow::Error> {
     ensure_supported(chosen, "cannot be rolled back")?;
-    let revisions = history::fetch(session, chosen).await?;
+    let revisions = revisions_of(session, chosen).await?;
     let target = history::rollback_target(&revisions, args.to_revision)?;
     if args.write.is_client() && args.write.output.is_none() {
         print!(
@@ -314,7 +319,7 @@ async fn undo(
         !boolean(&chosen.object, "/spec/paused"),
         "you cannot rollback a paused deployment; resume it first with 'coracle rollout resume' and try again"
     );
-    if history::same_template(
+    if revisions::same_template(
         &target.template,
         at(&chosen.object, "/spec/template").unwrap_or_default(),
     ) {
@@ -325,7 +330,8 @@ async fn undo(
         );
         return Ok(());
     }
-    let (how, change) = history::rollback(chosen, target);
+    let (how, change) =
+        revisions::rollback(&chosen.reference.resource.kind, &chosen.object, target);
     let mut object = chosen.object.clone();
     if args.write.is_client() {
         object.set(["spec", "template"], target.template.clone());

@@ -32,7 +32,7 @@ pub fn of(kind: &str, object: &Value, revision: i64) -> Result<Status, anyhow::E
 fn deployment(object: &Value, revision: i64) -> Result<Status, anyhow::Error> {
     let name = text(object, "/metadata/name");
     if revision > 0 {
-        let running = super::history::revision_of(object).unwrap_or_default();
+        let running = coracle_client::revisions::revision_of(object).unwrap_or_default();
         anyhow::ensure!(
             running == revision,
             "desired revision ({revision}) is different from the running revision ({running})"
