@@ -20,6 +20,7 @@ mod ports;
 pub mod power;
 mod programs;
 mod ran;
+pub mod registry;
 pub mod shared;
 pub mod times;
 mod wait;

@@ -122,7 +122,7 @@ fn while_an_image_is_unpacked() {
     let (mut node, disk_mib) = on_a_small_disk();
     node.apply(&script_pod("beside", "Always", "sleep 3600"));
     node.wait_for("default", "pod/beside", "{.status.phase}", "Running");
-    let registry = crate::images::Registry::start();
+    let registry = crate::common::registry::Registry::start();
     let archive = registry.directory.path().join("large.tar");
     // The archive compresses well, so the size becomes known only while it is unpacked.
     busybox::write_archive_sized(&archive, "too large for this disk", 60 << 20);

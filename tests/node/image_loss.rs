@@ -2,7 +2,7 @@
 
 use crate::busybox;
 use crate::common::eventually;
-use crate::images::Registry;
+use crate::common::registry::Registry;
 use crate::namespace;
 
 tests![under_a_running_and_a_restarting_pod];

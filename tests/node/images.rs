@@ -1,14 +1,12 @@
 //! Images from a registry and from archives.
 
 use crate::busybox;
-use crate::common::background::Background;
-use crate::common::host::require_programs;
+use crate::common::registry::Registry;
 use crate::common::seen;
 use crate::common::{
     CommandResult, TestNode, eventually, free_port, run, run_with_input, wait_for_output,
 };
 use crate::{namespace, shared};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -23,91 +21,6 @@ tests![
     mirrors_of_the_nodes_file_serve_pods,
     garbage_collection_keeps_what_is_pinned_or_runs,
 ];
-
-/// User `tester` with the password `secret`, created with `htpasswd -nbB`.
-const HTPASSWD: &str = "tester:$2y$05$PTDQVH1sGtA3co0vMXKvCub2PTXiVJQviDid4w2OQdOLu9j7XShuG\n";
-
-/// Debian's docker-registry on a loopback port.
-pub struct Registry {
-    _process: Background,
-    pub address: String,
-    pub directory: tempfile::TempDir,
-}
-
-impl Registry {
-    pub fn start() -> Registry {
-        Registry::start_with(false)
-    }
-
-    /// Starts a registry that requires the user `tester` with the password `secret`.
-    fn start_private() -> Registry {
-        Registry::start_with(true)
-    }
-
-    fn start_with(is_private: bool) -> Registry {
-        let directory = tempfile::tempdir().expect("temporary directory");
-        let passwords = directory.path().join("htpasswd");
-        std::fs::write(&passwords, HTPASSWD).expect("passwords");
-        let more = if is_private {
-            format!(
-                "auth: {{htpasswd: {{realm: test, path: {}}}}}\n",
-                passwords.display()
-            )
-        } else {
-            String::new()
-        };
-        let address = format!("127.0.0.1:{}", free_port());
-        let settings = directory.path().join("registry.yml");
-        let storage = directory.path().join("storage");
-        std::fs::write(
-            &settings,
-            format!(
-                "version: 0.1\nlog: {{accesslog: {{disabled: false}}}}\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: {address}}}\n{more}",
-                storage.display()
-            ),
-        )
-        .expect("settings");
-        let log = std::fs::File::create(directory.path().join("registry.log")).expect("log");
-        require_programs(&["docker-registry"]);
-        let process = Command::new("docker-registry")
-            .arg("serve")
-            .arg(&settings)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("log"))
-            .stderr(log)
-            .spawn()
-            .expect("docker-registry");
-        assert!(
-            eventually(|| seen(TcpStream::connect(&address)).is_ok()),
-            "the registry does not listen"
-        );
-        Registry {
-            _process: Background(process),
-            address,
-            directory,
-        }
-    }
-
-    /// Number of blobs served so far, by the registry's access log.
-    pub fn blobs_served(&self) -> usize {
-        std::fs::read_to_string(self.directory.path().join("registry.log"))
-            .expect("log")
-            .lines()
-            .filter(|line| line.contains("\"GET /v2/") && line.contains("/blobs/"))
-            .count()
-    }
-
-    pub fn push(&self, archive: &Path, name: &str) -> CommandResult {
-        run(Command::new("skopeo")
-            .args(["copy", "--quiet", "--dest-tls-verify=false"])
-            .arg("--dest-creds=tester:secret")
-            .args([
-                format!("docker-archive:{}", archive.display()),
-                format!("docker://{}/{name}", self.address),
-            ]))
-        .must()
-    }
-}
 
 fn a_pod_runs_an_image_pulled_from_a_registry() {
     let node = namespace("pulled");
@@ -287,7 +200,7 @@ fn cat_pod(name: &str, image: &str, policy: &str, more: &str) -> String {
 fn pull_secrets_are_used_and_a_missing_one_is_reported() {
     let namespace_name = "pull-secrets";
     let node = namespace(namespace_name);
-    let registry = Registry::start_private();
+    let registry = Registry::start_private(std::net::Ipv4Addr::LOCALHOST);
     let archive = registry.directory.path().join("busybox.tar");
     busybox::write_archive_marked(&archive, "behind a password");
     registry.push(&archive, "private/busybox:1");
