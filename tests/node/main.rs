@@ -60,6 +60,7 @@ mod mounts;
 mod network_policies;
 mod networking;
 mod node_lifecycle;
+mod operations;
 mod outcomes;
 mod pod_certificates;
 mod pod_fields;
@@ -179,6 +180,7 @@ fn main() -> ExitCode {
         claims,
         transfers,
         compose_data,
+        operations,
         drivers,
         network_policies,
         ingress,

@@ -10,7 +10,10 @@ const GROUPS: [(&str, &str); 9] = [
         "Object",
         "get describe create delete edit patch replace label annotate diff kustomize wait",
     ),
-    ("Workload", "run expose scale rollout autoscale set image"),
+    (
+        "Workload",
+        "app operation run expose scale rollout autoscale set image",
+    ),
     (
         "Troubleshooting",
         "console ui logs events top exec attach port-forward cp debug ps net doctor report",
@@ -32,8 +35,9 @@ const GROUPS: [(&str, &str); 9] = [
 ];
 
 /// The verb is the word after `coracle`. The manual of kubectl has the examples of its verbs.
-const EXAMPLES: [&str; 34] = [
+const EXAMPLES: [&str; 36] = [
     "coracle alerts set https://ntfy.example.com/shop",
+    "coracle app update shop",
     "coracle audit -o json",
     "sudo coracle backup --repository /media/stick --password-file password.txt",
     "sudo coracle certs rotate-ca",
@@ -49,6 +53,7 @@ const EXAMPLES: [&str; 34] = [
     "sudo coracle move-data /mnt/ssd/coracle --check",
     "coracle net ping web db",
     "coracle node promote pi2",
+    "coracle operation ls",
     "coracle profile detect",
     "sudo coracle ps --all",
     "sudo coracle recover",

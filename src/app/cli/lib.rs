@@ -24,9 +24,10 @@ pub use coracle_api::Source;
 use admin::up::status_file::StatusFile;
 use admin::up::{self, config_file};
 use admin::{
-    alerts, audit, backup, certs, compose, configure, console, demo, doctor, encryption, hello,
-    image, kubeconfig, move_data, net, node, profile, ps, recover, release, report, reset, restore,
-    secrets_key, site, snapshot, status, tls, token, ui, upgrade, volume, why, witness,
+    alerts, app, audit, backup, certs, compose, configure, console, demo, doctor, encryption,
+    hello, image, kubeconfig, move_data, net, node, operation, profile, ps, recover, release,
+    report, reset, restore, secrets_key, site, snapshot, status, tls, token, ui, upgrade, volume,
+    why, witness,
 };
 use clap::error::ErrorKind;
 use clap::{FromArgMatches, Parser, Subcommand};
@@ -72,6 +73,12 @@ enum Verb {
     Demo(demo::DemoArgs),
     /// Run the services of a Compose file, with the verbs and flags of `docker compose`.
     Compose(Box<compose::ComposeArgs>),
+    /// Stop, start, restart, update or roll back the workloads of a namespace.
+    #[command(subcommand)]
+    App(app::AppVerb),
+    /// List, follow and cancel what the leader does for commands and for the console.
+    #[command(subcommand)]
+    Operation(operation::Verb),
     /// List objects.
     Get(get::GetArgs),
     /// Show details of objects, with their events.
@@ -368,6 +375,8 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Configure => client_verb(configure::run()),
         Verb::Demo(args) => demo::run(&args),
         Verb::Compose(args) => client_verb(Box::pin(compose::run(*args, client))),
+        Verb::App(verb) => client_verb(app::run(verb, client)),
+        Verb::Operation(verb) => client_verb(operation::run(verb, client)),
         Verb::Get(args) => client_verb(get::run(args, client, get_local::session)),
         Verb::Describe(args) => client_verb(describe_verb::run(args, client)),
         Verb::Apply(args) => client_verb(apply::run(args, client)),

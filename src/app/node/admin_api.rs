@@ -1,5 +1,5 @@
 //! A server's admin API below `/coracle/`: status, snapshots, encryption keys of Secrets, members,
-//! certificates and the maintenance of nodes.
+//! certificates, operations and the maintenance of nodes.
 
 use super::generation::{CONFIRM_PATH, forks};
 use super::membership::members::Members;
@@ -15,7 +15,7 @@ use coracle_exposition::TextEncoder;
 use coracle_hub::channel::api::CHANNEL;
 use coracle_hub::overview::{self, Overview};
 use coracle_mesh::PeerId;
-use coracle_raft::{EncryptionAtRest, MembershipControl};
+use coracle_raft::{EncryptionAtRest, Raft};
 use coracle_releases::site::{EVIDENCE_PATH, Evidence};
 use coracle_snapshots::{ABORT_MARKER_PARAMETER, LOCK_HEADER, SnapshotKey, Source, abort_marker};
 use coracle_store::engine::EngineError;
@@ -41,6 +41,7 @@ const STALL_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// This server's admin API.
 pub struct ServerAdminApi {
+    clients: coracle_executor::Clients,
     source: Source,
     /// The directory of this server's snapshots.
     snapshots: PathBuf,
@@ -55,22 +56,23 @@ pub struct ServerAdminApi {
 impl ServerAdminApi {
     pub fn new(
         (source, snapshots): (Source, PathBuf),
-        at_rest: EncryptionAtRest,
-        control: MembershipControl,
+        clients: coracle_executor::Clients,
+        raft: &Raft,
         report: CertificatesApi,
         removal: NodeRemover,
         health: Arc<Health>,
         overview: Arc<Overview>,
     ) -> ServerAdminApi {
         let members = Members {
-            control,
+            control: raft.control(),
             mesh: report.mesh.clone(),
             removal,
         };
         ServerAdminApi {
+            clients,
             source,
             snapshots,
-            at_rest,
+            at_rest: raft.encryption_at_rest(),
             members,
             report,
             health,
@@ -95,8 +97,13 @@ impl AdminApi for ServerAdminApi {
         let permits = Arc::clone(&self.operation_permits);
         let (members, report) = (self.members.clone(), self.report.clone());
         let (directory, health) = (self.snapshots.clone(), self.health.clone());
-        let overview = self.overview.clone();
+        let (overview, clients) = (self.overview.clone(), self.clients.clone());
         Box::pin(async move {
+            if request.uri().path().starts_with(coracle_orders::PATH) {
+                let answer = Box::pin(super::operations::answer(&clients, request)).await;
+                return answer.unwrap_or_else(ApiError::into_response);
+            }
+
             if request.uri().path().starts_with(CHANNEL) {
                 let answer = Box::pin(overview.serve_channel(request)).await;
                 return answer.unwrap_or_else(ApiError::into_response);

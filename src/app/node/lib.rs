@@ -19,6 +19,7 @@ mod maintenance;
 pub mod membership;
 mod migration;
 pub mod network;
+mod operations;
 mod pki;
 mod pods;
 pub mod process;
@@ -29,6 +30,7 @@ mod stop;
 mod transport;
 mod upgrade;
 mod upgrade_blockers;
+mod user_client;
 mod witness;
 
 use coracle_client::Client;

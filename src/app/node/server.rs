@@ -168,10 +168,16 @@ impl Node {
         let remote_agents = RemoteAgents::new(coracle_network::reachability::is_on_lan);
         let health = Health::new(masters.clone(), remote_agents);
         let overview = Arc::new(Overview::new(masters.clone()));
+        let operations = coracle_executor::Clients {
+            own: client(coracle_executor::USER, &["system:masters"]),
+            of_user: super::user_client::factory(api.clone()),
+        };
+        let records = operations.own.clone().with_cached_reads();
+        health.add_source(Arc::new(coracle_executor::UnseenFailures(records)));
         api.set_admin_api(Arc::new(admin_api::ServerAdminApi::new(
             snapshot_source(&config, &raft),
-            raft.encryption_at_rest(),
-            raft.control(),
+            operations.clone(),
+            &raft,
             report,
             removal.clone(),
             health.clone(),
@@ -352,6 +358,7 @@ impl Node {
         self.start_cluster_backup(&config, &raft, &leads, &masters);
         self.start_ingress_certificates(&config, &leads, &client);
         self.start_cluster_restore(&leads, &config.node_name, mesh, &removal);
+        self.start_operations(&leads, operations);
         self.start_node_maintenance(
             &leads,
             client("system:coracle:maintenance", &["system:masters"]),

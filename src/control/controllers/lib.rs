@@ -25,7 +25,7 @@ mod creation_budget;
 pub mod cron_job;
 mod daemon_set;
 mod deployment;
-mod discovery;
+pub mod discovery;
 mod disruption;
 mod endpoints;
 mod execute;

@@ -2,6 +2,7 @@
 
 mod alert_settings;
 pub mod alerts;
+pub mod app;
 pub mod audit;
 pub mod backup;
 pub mod certs;
@@ -16,10 +17,12 @@ pub mod hello;
 pub mod host;
 pub mod host_step;
 pub mod image;
+mod interrupts;
 pub mod kubeconfig;
 pub mod move_data;
 pub mod net;
 pub mod node;
+pub mod operation;
 pub mod profile;
 pub mod ps;
 pub mod recover;

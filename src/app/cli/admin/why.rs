@@ -150,7 +150,7 @@ async fn explain_object(session: &Session, typed: &str) -> Result<Explanation, a
 }
 
 /// The collections in a namespace, without its events.
-pub(super) fn collections(discovery: &Discovery, namespace: &str) -> Vec<Collection> {
+fn collections(discovery: &Discovery, namespace: &str) -> Vec<Collection> {
     discovery
         .resources
         .iter()

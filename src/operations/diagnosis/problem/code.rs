@@ -407,6 +407,11 @@ coracle_node_health::codes! {
     /// - Fix: Run `coracle why KIND/NAME`, and read the log of its controller.
     /// - Section: Workloads
     ObjectNotReady,
+    /// An operation has failed after its command or page had gone, or its record cannot be read.
+    /// - Severity: watch
+    /// - Fix: Remove the cause in the message and order it again, or end the report with `coracle operation cancel ID`.
+    /// - Section: Workloads
+    OperationFailed,
     /// A node's pods cannot reach the pods of other nodes.
     /// - Severity: act
     /// - Fix: Look for a firewall on those nodes or between them.

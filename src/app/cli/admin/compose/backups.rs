@@ -1,8 +1,8 @@
 //! What the backup of a project's claim has besides the claim, and what it lacks.
 
-use super::containers::Workload;
 use super::deployed::{Deployed, label};
 use crate::admin::volume::job::{self, Objects};
+use coracle_applications::workload::Workload;
 use coracle_compose::translate::{RelativeBind, is_portable};
 use coracle_kubectl::connect::Session;
 use coracle_object::json_fields::{list, text};

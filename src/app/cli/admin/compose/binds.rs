@@ -5,15 +5,17 @@ use super::bind_mode::{self, Access, Decision, Recorded, Situation};
 use super::bind_moves::{self, is_data, outermost};
 use super::context::{Context, names_in};
 use super::deployed::Deployed;
-use super::lifecycle;
 use super::options::{Remembered, TranslateArgs};
+use super::orders;
 use super::plan::Purpose;
+use crate::admin::operation;
 use anyhow::{Context as _, ensure};
 use coracle_compose::Project;
 use coracle_compose::translate::{
     BindMode, RelativeBind, TranslateOptions, claim_binds, relative_binds, relative_to,
 };
 use coracle_object::json_fields::{present, text};
+use coracle_orders::application::{Compose, Order, Verb};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -133,8 +135,11 @@ impl Binds {
         let mut running = deployed.workloads().await?;
         running.retain(|workload| workload.replicas() > 0);
         if !binds.is_empty() {
-            lifecycle::remove_one_offs(deployed, None).await?;
-            lifecycle::scale_down(deployed, &running, None).await?;
+            let stop = Order {
+                removes_one_offs: true,
+                ..orders::for_all(deployed, Verb::Stop, Compose::default())
+            };
+            orders::carry_out(deployed, stop).await?;
         }
 
         let moved = match to {
@@ -142,8 +147,13 @@ impl Binds {
             BindMode::Direct => bind_moves::out_of_claim(deployed, binds).await,
         };
         if let Err(error) = moved {
-            let names: Vec<&str> = running.iter().map(|workload| workload.name()).collect();
-            if let Err(error) = lifecycle::resume(deployed, &names).await {
+            // Without Docker's rules, no one-shot runs again.
+            let start = orders::for_workloads(deployed, Verb::Start, &running);
+            if let Some(start) = start.map(|order| Order {
+                compose: None,
+                ..order
+            }) && let Err(error) = orders::carry_out(deployed, start).await
+            {
                 eprintln!("Warning: the project has not started again: {error:#}");
             }
             return Err(error.context("the binds stay where they were"));
@@ -151,12 +161,14 @@ impl Binds {
 
         // From now on, `start` must not bring back the services with their old mounts.
         if !binds.is_empty() {
-            lifecycle::remove(
-                deployed,
-                &Vec::from_iter(&deployed.workloads().await?),
-                None,
-            )
-            .await?;
+            let options = Compose {
+                prunes_running: true,
+                ..Compose::default()
+            };
+            let removal = orders::for_all(deployed, Verb::Prune, options);
+            (operation::preview(&deployed.session, removal.into()).await?)
+                .submit()
+                .await?;
         }
         // No backup may take the outdated directories for the data.
         backups::record(deployed, node.unwrap_or_default(), Vec::new()).await?;

@@ -1,9 +1,9 @@
 //! Decides which objects an `up` applies and removes.
 
-use super::containers::Workload;
 use super::context::is_declared;
 use super::deployed::{label, name_of};
 use anyhow::ensure;
+use coracle_applications::workload::Workload;
 use coracle_compose::Project;
 use coracle_compose::translate::Translation;
 use coracle_object::json_fields::{FieldsMut, text};

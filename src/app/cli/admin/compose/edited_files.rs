@@ -1,12 +1,12 @@
 //! Keeps `start` and `restart` from running a service with old copies of files that were edited. Only `up` sends files.
 
-use super::containers::Workload;
 use super::context::{Context, is_declared, names_in};
 use super::deployed::{Deployed, name_of};
 use super::options::{Remembered, TranslateArgs};
 use super::plan::translate_needed;
 use crate::admin::confirm;
 use crate::admin::volume::job::SECRET;
+use coracle_applications::workload::Workload;
 use coracle_compose::Project;
 use coracle_object::json_fields::{Fields, list, text};
 use serde_json::Value;

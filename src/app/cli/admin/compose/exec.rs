@@ -1,10 +1,10 @@
 //! `coracle compose exec`: runs a command in the container of a service.
 
-use super::containers::{Container, State};
 use super::context::Context;
 use super::deployed::Deployed;
 use anyhow::{Context as _, bail, ensure};
 use clap::ArgAction;
+use coracle_applications::workload::{Container, State};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::remote::{SessionResult, attach_stdio, exit, open};
 use coracle_kubectl::verbs::exec::query;

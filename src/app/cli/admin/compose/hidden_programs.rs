@@ -1,10 +1,10 @@
 //! Refuses a new published port that is taken: by the built-in ingress, by another Service, or by a program of a host.
 
-use super::containers::Workload;
 use super::deployed::{SERVICES, annotation, name_of};
 use super::nodes::{self, if_allowed};
 use super::plan::Plan;
 use anyhow::bail;
+use coracle_applications::workload::Workload;
 use coracle_diagnosis::gather::fetch;
 use coracle_network::port_checks::host_listeners::HostListener;
 use coracle_object::address_pool::{POOL, POOL_KEY};

@@ -1,8 +1,9 @@
 //! `coracle compose images`: lists the images of the project's containers.
 
-use super::containers::Container;
 use super::context::Context;
 use crate::admin::image;
+use coracle_applications::node_images;
+use coracle_applications::workload::Container;
 use coracle_image::Image;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::print::table::render;
@@ -75,7 +76,7 @@ pub async fn run(args: &ImagesArgs, context: &Context) -> Outcome {
     for container in deployed.containers(&args.services).await? {
         let node = text(&container.pod, "/spec/nodeName");
         if !node.is_empty() && !by_node.contains_key(node) {
-            let stored = image::fetch_all(&deployed.session, &image::path(node)).await;
+            let stored = node_images::list(&deployed.session.client, &image::path(node)).await;
             let stored = stored.inspect_err(|error| {
                 eprintln!("Warning: the sizes on node {node} are unknown: {error}");
             });

@@ -1,9 +1,9 @@
 //! `coracle compose ls`: lists the projects of the cluster.
 
-use super::containers::State;
 use super::context::Context;
 use super::deployed::{Deployed, label};
 use crate::admin::volume::job::CLAIM;
+use coracle_applications::workload::State;
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::items;
@@ -42,7 +42,7 @@ pub async fn run(context: &Context, output: OutputArgs) -> Outcome {
             "storageClass": class,
         }));
         lines.push(vec![
-            deployed.name,
+            deployed.name.clone(),
             format!("{running}/{}", containers.len()),
             class.unwrap_or("<none>").to_owned(),
         ]);

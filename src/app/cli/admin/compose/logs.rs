@@ -1,8 +1,8 @@
 //! `coracle compose logs`: prints the logs of services, and follows them through restarts and new pods.
 
-use super::containers::{Container, State, Workload};
 use super::context::Context;
 use super::deployed::{Deployed, is_selected, name_of};
+use coracle_applications::workload::{Container, State, Workload};
 use coracle_client::{ClientError, Lines};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::get;

@@ -1,6 +1,7 @@
 //! `coracle compose`: runs Compose projects, with the verbs and flags of `docker compose`.
 //!
-//! `coracle_compose` turns the files into objects. These verbs apply and watch them, and keep no state of their own.
+//! `coracle_compose` turns the files into objects. `up` applies them, because it needs the files. The other changes are
+//! `orders` that the leader carries out.
 
 pub mod backups;
 mod bind_mode;
@@ -9,11 +10,9 @@ mod binds;
 mod changes;
 mod claim_job;
 mod config;
-mod containers;
 mod context;
 mod copy;
 mod deployed;
-mod down;
 mod edited_files;
 mod exec;
 mod export;
@@ -27,18 +26,19 @@ mod node_images;
 mod nodes;
 mod one_off;
 mod options;
+mod orders;
 mod plan;
 mod ports;
 mod ps;
 mod pull;
 mod refused_flags;
 mod remove;
-mod restart;
 pub mod restore;
 mod run;
 mod up;
 mod wait;
 
+pub(super) use context::warn;
 pub(super) use up::INTERRUPTED;
 
 use anyhow::{bail, ensure};
@@ -62,7 +62,7 @@ enum ComposeVerb {
     /// Create or update the services, and start them.
     Up(up::UpArgs),
     /// Stop and remove the services. Their data stays, unless you add --volumes.
-    Down(down::DownArgs),
+    Down(remove::DownArgs),
     /// List the containers of the project.
     Ps(ps::PsArgs),
     /// Print the logs of the services.
@@ -80,7 +80,7 @@ enum ComposeVerb {
     /// Create or update the services, but start none.
     Create(up::CreateArgs),
     /// Kill services, or send them a signal.
-    Kill(restart::KillArgs),
+    Kill(lifecycle::KillArgs),
     /// Remove stopped services.
     Rm(remove::RemoveArgs),
     /// Copy a volume or bind of the stopped project into a local directory.
@@ -95,7 +95,7 @@ enum ComposeVerb {
     /// Start stopped services.
     Start(lifecycle::StartArgs),
     /// Stop services and start them again. Only `up` applies changes of the file.
-    Restart(restart::RestartArgs),
+    Restart(lifecycle::RestartArgs),
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
@@ -128,7 +128,7 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
     match args.verb {
         ComposeVerb::Config(args) => config::run(&args, context),
         ComposeVerb::Up(args) => Box::pin(up::run(&args, context)).await,
-        ComposeVerb::Down(args) => Box::pin(down::run(&args, context)).await,
+        ComposeVerb::Down(args) => Box::pin(remove::down(&args, context)).await,
         ComposeVerb::Ps(args) => ps::run(&args, context).await,
         ComposeVerb::Logs(args) => logs::run(&args, context).await,
         ComposeVerb::Exec(args) => exec::run(&args, context).await,
@@ -136,9 +136,9 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         ComposeVerb::Ls(output) => list::run(context, output).await,
         ComposeVerb::Stop(args) => lifecycle::stop(&args, context).await,
         ComposeVerb::Start(args) => Box::pin(lifecycle::start(&args, context)).await,
-        ComposeVerb::Restart(args) => Box::pin(restart::restart(&args, context)).await,
-        ComposeVerb::Kill(args) => restart::kill(&args, context).await,
-        ComposeVerb::Rm(args) => Box::pin(remove::run(&args, context)).await,
+        ComposeVerb::Restart(args) => Box::pin(lifecycle::restart(&args, context)).await,
+        ComposeVerb::Kill(args) => lifecycle::kill(&args, context).await,
+        ComposeVerb::Rm(args) => Box::pin(remove::rm(&args, context)).await,
         ComposeVerb::Run(args) => Box::pin(run::run(&args, context)).await,
         ComposeVerb::Cp(args) => Box::pin(copy::run(&args, context)).await,
         ComposeVerb::Pull(args) => pull::run(&args, context).await,

@@ -3,6 +3,7 @@
 use super::deployed::{Deployed, claim_nodes, name_of};
 use crate::admin::image;
 use anyhow::{Context, ensure};
+use coracle_applications::node_images;
 use coracle_image::{Image, Reference};
 use coracle_kubectl::connect::Session;
 use coracle_object::conditions::has_condition;
@@ -33,7 +34,7 @@ pub async fn for_failover(deployed: &Deployed, nodes: &[Value]) -> Result<(), an
         .map(name_of);
     for node in ready.filter(|node| with_data.iter().any(|other| other == node)) {
         let path = image::path(node);
-        let stored = image::fetch_all(session, &path).await?;
+        let stored = node_images::list(&session.client, &path).await?;
         for (
             id,
             PinnedImage {
@@ -78,7 +79,7 @@ pub async fn has_image(
     let is_named = |image: &Image| {
         image.id == reference || image.tags.contains(&key) || image.digests.contains(&key)
     };
-    Ok(image::fetch_all(session, &image::path(node))
+    Ok(node_images::list(&session.client, &image::path(node))
         .await?
         .iter()
         .any(is_named))

@@ -1,5 +1,6 @@
 //! What the verbs may know about the cluster's nodes. The `admin` of a namespace may not list them.
 
+pub use super::deployed::if_allowed;
 use super::deployed::name_of;
 use coracle_client::ClientError;
 use coracle_diagnosis::gather::fetch;
@@ -8,14 +9,6 @@ use coracle_object::json_fields::{list, text};
 use serde_json::Value;
 use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
-
-/// `None`: this user lacks the right.
-pub fn if_allowed<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match result {
-        Err(error) if error.code() == Some(403) => Ok(None),
-        result => result.map(Some),
-    }
-}
 
 pub async fn all(session: &Session) -> Result<Option<Vec<Value>>, ClientError> {
     Ok(if_allowed(fetch(&session.client, "/api/v1/nodes", &[]).await)?.map(items))

@@ -1,7 +1,6 @@
 //! The objects of a project, fitted to the cluster and checked by it before anything changes.
 
 use super::binds::{Binds, Whereabouts};
-use super::containers::Workload;
 use super::context::{Context, names_in, warn};
 use super::deployed::{Deployed, claim_nodes, name_of};
 use super::options::{Remembered, TranslateArgs};
@@ -11,6 +10,7 @@ use crate::admin::setting_changes::SettingChanges;
 use crate::admin::volume::job::CLAIM;
 use crate::admin::volume::replace::{ReplicateArgs, replicate};
 use anyhow::{Context as _, anyhow, bail, ensure};
+use coracle_applications::workload::Workload;
 use coracle_compose::existing::{Unchanged, fit, holds_data};
 use coracle_compose::plan::Survey;
 use coracle_compose::translate::{Refusals, TranslateOptions, Translation, translate};

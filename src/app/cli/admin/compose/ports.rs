@@ -1,8 +1,8 @@
 //! The addresses at which a project's ports are published.
 
-use super::containers::{Container, State};
 use super::deployed::{Deployed, SERVICES, label, name_of};
 use crate::admin::volume::job::POLL;
+use coracle_applications::workload::{Container, State};
 use coracle_diagnosis::cluster::{routing_problems, ungranted_port};
 use coracle_diagnosis::problem::{Code, ObjectName};
 use coracle_object::json_fields::{boolean, integer, list, text};

@@ -1,9 +1,9 @@
 //! `coracle compose ps`: lists the containers of a project.
 
-use super::containers::{Container, State};
 use super::context::Context;
 use super::deployed::{SERVICES, is_selected, name_of};
 use super::ports::{self, Publisher};
+use coracle_applications::workload::{Container, State};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::print::table::render;
 use coracle_object::clock;

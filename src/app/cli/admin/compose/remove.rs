@@ -1,19 +1,31 @@
-//! `coracle compose rm`: removes the services whose containers have ended.
+//! `coracle compose down` and `rm`.
 
-use super::claim_job::{self, MOUNT_PATH, Transfer};
-use super::containers::Workload;
 use super::context::Context;
-use super::deployed::annotation;
-use super::lifecycle::{self, ServiceArgs};
-use anyhow::ensure;
-use coracle_compose::names::anonymous_directory;
+use super::lifecycle::ServiceArgs;
+use super::orders::{self, carry_out};
+use crate::admin::operation;
 use coracle_kubectl::Outcome;
-use coracle_kubelet::compose_claim::down::DELETE_VOLUMES;
-use coracle_object::json_fields::{Fields, list, text};
-use coracle_records::compose_volumes::{VOLUMES_FROM, VolumesFrom};
-use std::collections::BTreeMap;
-use std::path::Path;
+use coracle_orders::application::{Compose, Deletion, File, Order, Verb};
 use std::process::ExitCode;
+
+#[derive(Debug, clap::Args)]
+pub struct DownArgs {
+    /// Default: all services.
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Delete the file's volumes, with and without a name. The claim goes too, unless it has other data.
+    #[arg(short, long)]
+    volumes: bool,
+    /// With --volumes, delete the whole claim, so also the data of binds such as `./data`.
+    #[arg(long, requires = "volumes")]
+    binds: bool,
+    /// Also remove services that are no longer in the file.
+    #[arg(long, conflicts_with = "services")]
+    remove_orphans: bool,
+    /// Kill the containers after this time, at least 1, instead of their `stop_grace_period`.
+    #[arg(short, long, value_name = "SECONDS")]
+    timeout: Option<u32>,
+}
 
 #[derive(Debug, clap::Args)]
 pub struct RemoveArgs {
@@ -30,80 +42,57 @@ pub struct RemoveArgs {
     volumes: bool,
 }
 
-pub async fn run(args: &RemoveArgs, context: &Context) -> Outcome {
+pub async fn down(args: &DownArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
-    let workloads = args.selection.select_to_stop(&deployed).await?;
-    let has_ended = |workload: &&Workload| {
-        workload
-            .containers
-            .iter()
-            .all(|container| container.state.has_ended())
-    };
-    let removed: Vec<&Workload> = workloads
-        .iter()
-        .filter(|workload| args.stop || has_ended(workload))
-        .collect();
-    if removed.is_empty() {
-        eprintln!("No stopped containers.");
+    if deployed.namespace.is_none() {
+        eprintln!(
+            "Warning: there is no project {}; `coracle compose ls` lists the projects.",
+            deployed.name
+        );
         return Ok(ExitCode::SUCCESS);
     }
 
-    let services = || removed.iter().flat_map(|workload| workload.services());
-    let paths: Vec<String> = services()
-        .map(|service| anonymous_directory(service))
-        .collect();
-    if args.volumes {
-        for other in deployed.workloads().await? {
-            let stays = removed
-                .iter()
-                .all(|workload| workload.name() != other.name());
-            ensure!(
-                !stays || !mounts_any(&other, &paths)?,
-                "service {} has the same volumes through `volumes_from`: name it too, or leave out --volumes",
-                other.title()
-            );
-        }
-    }
-    if !args.force {
-        let volumes = if args.volumes {
-            " with their volumes without a name"
-        } else {
-            ""
-        };
-        let warning = format!(
-            "This removes {}{volumes}.",
-            services().cloned().collect::<Vec<_>>().join(", ")
-        );
-        crate::admin::confirm::ask(&warning, "--force")?;
-    }
-
-    lifecycle::remove(&deployed, &removed, None).await?;
-    if args.volumes {
-        let mut step = vec![DELETE_VOLUMES, MOUNT_PATH];
-        step.extend(paths.iter().map(String::as_str));
-        claim_job::run_step(&deployed, None, &step, Transfer::None).await?;
-    }
+    let deletion = match (args.volumes, args.binds) {
+        (false, _) => None,
+        (true, false) => Some(Deletion::Volumes),
+        (true, true) => Some(Deletion::Claim),
+    };
+    let file = match &deployed.file {
+        Some(project) if deletion == Some(Deletion::Volumes) => Some(File {
+            sources: orders::sources(&deployed, project)?,
+            ..orders::file(project)
+        }),
+        _ => None,
+    };
+    let options = Compose {
+        file,
+        removes_orphans: args.remove_orphans,
+        deletion,
+        ..Compose::default()
+    };
+    let order = Order {
+        grace_seconds: args.timeout,
+        ..orders::order(&deployed, Verb::Remove, &args.services, options)
+    };
+    carry_out(&deployed, order).await?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn mounts_any(workload: &Workload, directories: &[String]) -> Result<bool, serde_json::Error> {
-    let template = workload.deployment.field(["spec", "template"]);
-    let inherited: BTreeMap<String, Vec<VolumesFrom>> =
-        serde_json::from_str(annotation(template, VOLUMES_FROM).unwrap_or("{}"))?;
-    let inherited = inherited
-        .values()
-        .flatten()
-        .map(|from| from.directory.as_str());
+pub async fn rm(args: &RemoveArgs, context: &Context) -> Outcome {
+    let deployed = context.connect().await?;
+    let options = Compose {
+        prunes_running: args.stop,
+        deletion: args.volumes.then_some(Deletion::Volumes),
+        ..Compose::default()
+    };
+    let order = orders::order(&deployed, Verb::Prune, &args.selection.services, options);
 
-    let containers = list(template, "/spec/initContainers")
-        .iter()
-        .chain(list(template, "/spec/containers"));
-    let listed = containers
-        .flat_map(|container| list(container, "/volumeMounts"))
-        .map(|mount| text(mount, "/subPath"));
-    Ok(listed.chain(inherited).any(|path| {
-        directories
-            .iter()
-            .any(|directory| Path::new(path).starts_with(directory))
-    }))
+    let previewed = operation::preview(&deployed.session, order.into()).await?;
+    if previewed.preview.changes.is_empty() {
+        eprintln!("No stopped containers.");
+        return Ok(ExitCode::SUCCESS);
+    }
+    previewed.confirm("--force", args.force)?;
+    previewed.submit().await?;
+    Ok(ExitCode::SUCCESS)
 }

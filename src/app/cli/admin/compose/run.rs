@@ -1,6 +1,5 @@
 //! `coracle compose run`: runs a command once, in a new container with the settings of a service.
 
-use super::containers::{State, Workload};
 use super::context::{Context, names_in, warn};
 use super::deployed::{Deployed, SUPPORTING_KINDS, name_of};
 use super::one_off::{OneOff, Settings};
@@ -13,6 +12,7 @@ use crate::admin::up::stop_signals::StopSignals;
 use crate::admin::volume::job::{POD, POLL, owned_by};
 use anyhow::{Context as _, bail, ensure};
 use clap::ArgAction;
+use coracle_applications::workload::{State, Workload};
 use coracle_compose::translate::BindMode;
 use coracle_compose::{LoadOptions, Memory, Project, names};
 use coracle_kubectl::Outcome;

@@ -6,10 +6,12 @@ mod progress;
 use anyhow::Context;
 use axum::body::Body;
 use clap::Subcommand;
-use coracle_client::{Client, ClientError, Lines, encode_segment, read_value};
+use coracle_applications::node_images;
+pub(super) use coracle_applications::node_images::{Purpose, path};
+use coracle_client::{Client, Lines};
 use coracle_image::Image;
 use coracle_kubectl::Outcome;
-use coracle_kubectl::connect::{ClientArgs, Session, get, request};
+use coracle_kubectl::connect::{ClientArgs, Session, request};
 use coracle_kubectl::print::table;
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::at;
@@ -77,7 +79,7 @@ pub async fn run(args: ImageArgs, client: ClientArgs) -> Outcome {
     let images = path(&node);
     match args.verb {
         ImageVerb::Ls { output, .. } if output.is_json() => {
-            print_json(&json!({"items": fetch_all(&session, &images).await?}));
+            print_json(&json!({"items": node_images::list(&session.client, &images).await?}));
             Ok(ExitCode::SUCCESS)
         }
         ImageVerb::Ls { no_trunc, .. } => list(&session, &images, no_trunc).await,
@@ -156,22 +158,8 @@ fn read_password() -> Result<String, anyhow::Error> {
 }
 
 /// The route of a node's images.
-pub(super) fn path(node: &str) -> String {
-    format!("/api/v1/nodes/{}/proxy/images", encode_segment(node))
-}
-
-pub(super) async fn fetch_all(
-    session: &Session,
-    images: &str,
-) -> Result<Vec<Image>, anyhow::Error> {
-    let answer = read_value(get(&session.client, images, &[], "application/json").await?).await?;
-    let images: Vec<Image> = serde_json::from_value(answer)
-        .map_err(|cause| ClientError::Decode(format!("the list of images: {cause}")))?;
-    Ok(images)
-}
-
 async fn list(session: &Session, images: &str, full_ids: bool) -> Outcome {
-    let images = fetch_all(session, images).await?;
+    let images = node_images::list(&session.client, images).await?;
     let header = ["IMAGE", "TAG", "IMAGE ID", "SIZE"].map(str::to_owned);
     let mut lines: Vec<_> = images
         .iter()
@@ -239,14 +227,6 @@ async fn remove(session: &Session, images: &str, references: Vec<String>) -> Out
     Ok(ExitCode::SUCCESS)
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// Without a registry, another node's image of that name will do.
-    Fetch,
-    /// Without a registry, only an imported image will do.
-    Update,
-}
-
 pub(super) async fn pull_one(
     session: &Session,
     images: &str,
@@ -254,7 +234,8 @@ pub(super) async fn pull_one(
     purpose: Purpose,
     credentials: Option<&Value>,
 ) -> Result<(), anyhow::Error> {
-    let lines = start_pull(session, images, reference, purpose, credentials).await?;
+    let lines =
+        node_images::start_pull(&session.client, images, reference, purpose, credentials).await?;
     progress::follow(lines)
         .await
         .map(drop)
@@ -267,28 +248,10 @@ pub(super) async fn pull_quietly(
     reference: &str,
     purpose: Purpose,
 ) -> Result<(), anyhow::Error> {
-    let lines = start_pull(session, images, reference, purpose, None).await?;
-    progress::await_end(lines)
+    let lines = node_images::start_pull(&session.client, images, reference, purpose, None).await?;
+    node_images::read_progress(lines, drop)
         .await
         .with_context(|| reference.to_owned())
-}
-
-async fn start_pull(
-    session: &Session,
-    images: &str,
-    reference: &str,
-    purpose: Purpose,
-    credentials: Option<&Value>,
-) -> Result<Lines, anyhow::Error> {
-    let mut query = vec![("reference", reference.to_owned())];
-    query.extend((purpose == Purpose::Update).then(|| ("update", "true".to_owned())));
-    let body = credentials.map_or_else(Body::empty, |login| Body::from(login.to_string()));
-    let headers = [(header::CONTENT_TYPE, "application/json")];
-    let path = format!("{images}/pull");
-
-    let request = request(Method::POST, &path, &query, &headers, body)?;
-    let response = session.client.request(request).await?;
-    Ok(Lines::new(response.into_body()))
 }
 
 async fn import(session: &Session, images: &str, archives: Vec<PathBuf>) -> Outcome {

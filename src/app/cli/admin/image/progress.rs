@@ -1,30 +1,12 @@
 //! Shows the progress of an image pull or import, as bars or lines.
 
 use super::size;
-use coracle_client::{ClientError, Lines};
+use coracle_applications::node_images::read_progress;
+use coracle_client::Lines;
 use coracle_image::{Image, Progress};
-use coracle_object::json_fields::text;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use serde_json::Value;
 use std::collections::HashMap;
 use std::io::IsTerminal;
-
-/// Decodes one line of the node's answer; fails if it reports an error.
-fn read_line(line: &[u8]) -> Result<Progress, anyhow::Error> {
-    let value: Value = serde_json::from_slice(line)
-        .map_err(|cause| ClientError::Decode(format!("progress: {cause}")))?;
-    if text(&value, "/phase") == "error" {
-        anyhow::bail!(
-            "{}",
-            value
-                .get("message")
-                .and_then(Value::as_str)
-                .unwrap_or("the node gave no reason")
-        );
-    }
-    Ok(serde_json::from_value(value)
-        .map_err(|cause| ClientError::Decode(format!("progress: {cause}")))?)
-}
 
 /// Shows progress until the image is complete. Fails if the answer ends before that.
 pub async fn follow(lines: Lines) -> Result<Vec<Image>, anyhow::Error> {
@@ -36,27 +18,8 @@ pub async fn follow(lines: Lines) -> Result<Vec<Image>, anyhow::Error> {
         }
         bars.show(progress);
     };
-    read(lines, show).await?;
+    read_progress(lines, show).await?;
     Ok(images)
-}
-
-/// Like [`follow`], without any output.
-pub async fn await_end(lines: Lines) -> Result<(), anyhow::Error> {
-    read(lines, drop).await
-}
-
-async fn read(mut lines: Lines, mut show: impl FnMut(Progress)) -> Result<(), anyhow::Error> {
-    let mut done = false;
-    while let Some(line) = lines.next().await {
-        let progress = read_line(&line?)?;
-        done |= matches!(progress, Progress::Done { .. });
-        show(progress);
-    }
-    anyhow::ensure!(
-        done,
-        "the connection to the node ended before the image was complete"
-    );
-    Ok(())
 }
 
 /// A bar per layer on a terminal, otherwise a line per step.
@@ -161,21 +124,4 @@ fn short(digest: &str) -> String {
         .chars()
         .take(12)
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_of_progress_are_read() {
-        assert!(matches!(
-            read_line(br#"{"phase":"layer","digest":"sha256:a","done_bytes":1,"total_bytes":2}"#),
-            Ok(Progress::Layer { .. })
-        ));
-        let error = read_line(br#"{"phase":"error","message":"no such image"}"#).unwrap_err();
-        assert_eq!(error.to_string(), "no such image");
-        assert!(read_line(b"x").is_err());
-        assert!(read_line(br#"{"phase":"dancing"}"#).is_err());
-    }
 }

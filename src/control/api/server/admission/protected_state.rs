@@ -1,5 +1,5 @@
-//! Protects the Secrets in which servers keep their options and keys: those of the release channel, and those of the
-//! hub. It also protects the ConfigMaps whose orders the leader carries out with all rights.
+//! Protects the Secrets in which servers keep their options and keys: those of the release channel, of the hub, and of
+//! operations. It also protects the ConfigMaps whose orders the leader carries out with all rights.
 
 use super::AdmissionRequest;
 use crate::server::authz::rbac::ADMINISTRATORS;
@@ -20,7 +20,7 @@ struct Owner {
     /// Of all its objects in [`NAMESPACE`].
     record_prefix: &'static str,
     /// Its kind in the group `coracle.dev`.
-    plural: &'static str,
+    plural: Option<&'static str>,
     refusal: &'static str,
 }
 
@@ -29,15 +29,23 @@ const OWNERS: &[Owner] = &[
         user: "system:coracle:releases",
         secret_prefix: "coracle-release-state",
         record_prefix: "coracle-release-",
-        plural: "manifests",
+        plural: Some("manifests"),
         refusal: "only the --release options of a server set a site's channel and keys",
     },
     Owner {
         user: HUB_USER,
         secret_prefix: "coracle-hub-state",
         record_prefix: "coracle-hub-",
-        plural: sites::PLURAL,
+        plural: Some(sites::PLURAL),
         refusal: "only the --hub options of a server change the settings and keys of a hub or a site",
+    },
+    // Such a Secret names the user as whom the leader acts.
+    Owner {
+        user: "system:coracle:operations",
+        secret_prefix: "coracle-operation-",
+        record_prefix: "coracle-operation-",
+        plural: None,
+        refusal: "only a server records an operation",
     },
 ];
 
@@ -96,7 +104,7 @@ impl AdmissionRequest<'_> {
         OWNERS.iter().any(|owner| {
             self.user.name == owner.user
                 && (self.namespace == NAMESPACE && self.name.starts_with(owner.record_prefix)
-                    || self.kind.group == sites::GROUP && self.kind.plural == owner.plural)
+                    || self.kind.group == sites::GROUP && owner.plural == Some(&*self.kind.plural))
         })
     }
 

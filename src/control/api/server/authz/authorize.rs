@@ -147,6 +147,12 @@ pub(crate) fn forbidden(user: &User, attributes: &Attributes, reason: &str) -> A
     error
 }
 
+/// Whether the admin API has each step of this request authorized for the user.
+fn acts_as_user(path: &str) -> bool {
+    let name = path.strip_prefix("/coracle/").unwrap_or_default();
+    matches!(name.split('/').next(), Some("operations" | "apply"))
+}
+
 /// The attributes of a request that authorization checks.
 /// <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#determine-the-request-verb>
 pub(crate) fn attributes(method: &Method, target: &Target, uri: &Uri) -> Attributes {
@@ -158,6 +164,19 @@ pub(crate) fn attributes(method: &Method, target: &Target, uri: &Uri) -> Attribu
                 group: "apps".to_owned(),
                 namespace: namespace.clone(),
                 resource: "deployments".to_owned(),
+                ..Resource::default()
+            }),
+            path: uri.path().to_owned(),
+        };
+    }
+
+    // These act as the user, so whoever may ask for the own rights gets that far.
+    if *target == Target::Admin && acts_as_user(uri.path()) {
+        return Attributes {
+            verb: "create".to_owned(),
+            resource: Some(Resource {
+                group: "authorization.k8s.io".to_owned(),
+                resource: "selfsubjectaccessreviews".to_owned(),
                 ..Resource::default()
             }),
             path: uri.path().to_owned(),

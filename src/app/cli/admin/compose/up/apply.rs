@@ -2,10 +2,11 @@
 
 use super::Up;
 use crate::admin::compose::changes::is_deployment;
-use crate::admin::compose::containers::{CREATED, Workload};
 use crate::admin::compose::deployed::{label, name_of};
-use crate::admin::compose::{lifecycle, pull, wait};
+use crate::admin::compose::{pull, wait};
 use crate::admin::volume::job::{IMAGE, POD};
+use coracle_applications::lifecycle;
+use coracle_applications::workload::{CREATED, Workload};
 use coracle_compose::plan::{Request, Step, Survey, Wanted};
 use coracle_manifests::compose::change::new_run;
 use coracle_manifests::compose::preflight::{self, Preflight};
@@ -173,8 +174,7 @@ impl Up<'_> {
         if updating.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let changed =
-            pull::update(&deployed.session, &updating, &pulling, self.plan.node()).await?;
+        let changed = pull::update(deployed, &updating, &pulling, self.plan.node()).await?;
 
         // A service that this command leaves out may have the same image.
         let others = self

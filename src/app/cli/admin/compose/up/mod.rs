@@ -3,19 +3,22 @@
 mod apply;
 
 use super::changes::Changes;
-use super::containers::{Container, Workload};
 use super::context::{Context, names_in, warn};
-use super::deployed::{is_selected, name_of};
+use super::deployed::{Deployed, is_selected, name_of};
 use super::logs::{LogsArgs, PrefixArgs};
 use super::node_images::{self, ensure_image};
 use super::options::TranslateArgs;
 use super::plan::{Plan, Purpose};
 use super::refused_flags::RefusedFlags;
 use super::wait::{self, Goal};
-use super::{backups, hidden_programs, lifecycle, ports, pull, restore};
-use crate::admin::confirm;
+use super::{backups, hidden_programs, orders, ports, restore};
+use crate::admin::interrupts::Interrupts;
 use crate::admin::up::stop_signals::StopSignals;
+use crate::admin::{confirm, operation};
 use anyhow::ensure;
+use coracle_applications::images::project_node;
+use coracle_applications::lifecycle::finish_stops;
+use coracle_applications::workload::{Container, Workload};
 use coracle_compose::Project;
 use coracle_compose::names::is_bind_path;
 use coracle_compose::plan::Survey;
@@ -26,7 +29,10 @@ use coracle_kubectl::connect::timeout_error;
 use coracle_manifests::compose::node_check::covered_files;
 use coracle_object::clock;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_orders::Subject;
+use coracle_orders::application::Verb;
 use jiff::Timestamp;
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -148,6 +154,9 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     if !args.create.dry_run {
         restore::finish(&plan.deployed, &context.client.data_dir).await?;
     }
+    if purpose == Purpose::Up && !args.create.dry_run {
+        take_over(&plan.deployed, &args.create.services, &selected).await?;
+    }
     let live = plan.deployed.workloads().await?;
 
     let mut changes = Changes::new(&plan.project, &plan.translation, &selected, &live)?;
@@ -219,6 +228,33 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     Box::pin(up.attach(began)).await
+}
+
+/// The last word counts, so an operation that still stops or removes the `selected` services ends here.
+async fn take_over(
+    deployed: &Deployed,
+    named: &[String],
+    selected: &[String],
+) -> Result<(), anyhow::Error> {
+    let mut workloads = deployed.workloads().await?;
+    workloads.retain(|workload| {
+        named.is_empty() || workload.services().any(|name| selected.contains(name))
+    });
+    let names: Vec<&str> = workloads.iter().map(Workload::name).collect();
+
+    // An empty scope would mean all, also if these services are new.
+    let mut scope = BTreeSet::new();
+    if !named.is_empty() {
+        scope.extend(
+            names
+                .iter()
+                .map(|name| (*name).to_owned())
+                .chain(selected.iter().cloned()),
+        );
+    }
+    let subject = Subject::application(&deployed.namespace_name);
+    operation::cancel_all(&deployed.session, &subject, &scope).await?;
+    finish_stops(deployed, &names).await
 }
 
 /// Returns the whole project, because a service's objects also depend on the others, and these services with their dependencies.
@@ -412,7 +448,12 @@ impl Up<'_> {
     /// For `--pull never`. It stays out of the objects, where it would replace all pods and hold in a failover too.
     async fn check_images(&self) -> Result<(), anyhow::Error> {
         let session = &self.plan.deployed.session;
-        let node = pull::project_node(session, &self.changes.objects, self.plan.node()).await?;
+        let node = project_node(
+            self.plan.deployed.objects(),
+            &self.changes.objects,
+            self.plan.node(),
+        )
+        .await?;
         for container in self.selected().flat_map(|workload| &workload.containers) {
             ensure_image(session, &node, text(&container.spec, "/image")).await?;
         }
@@ -471,6 +512,7 @@ impl Up<'_> {
         };
 
         let mut signals = StopSignals::new()?;
+        let _interrupts = Interrupts::listen()?;
         let attached =
             futures::future::try_join(self.await_start(), logs.follow(&plan.deployed, after));
         tokio::select! {
@@ -479,9 +521,12 @@ impl Up<'_> {
         }
 
         let workloads = plan.deployed.select(&services).await?;
-        tokio::select! {
-            result = lifecycle::scale_down(&plan.deployed, &workloads, None) => result?,
-            () = signals.wait() => eprintln!("Some services may still run: `coracle compose stop` stops them."),
+        if let Some(order) = orders::for_workloads(&plan.deployed, Verb::Stop, &workloads) {
+            tokio::select! {
+                biased;
+                () = signals.wait() => eprintln!("Some services may still run: see `coracle compose ps`."),
+                result = orders::carry_out(&plan.deployed, order) => result?,
+            }
         }
         Ok(ExitCode::from(INTERRUPTED))
     }

@@ -1,23 +1,19 @@
-//! The pod in which steps of the volume helper run on a claim, and their streams. It has the built-in image.
+//! The streams of the volume helper's steps.
 
-use crate::admin::compose::INTERRUPTED;
+use crate::admin::interrupts::Interrupts;
 use anyhow::{anyhow, bail, ensure};
+use coracle_applications::helper_pod::{CONTAINER, command};
+pub use coracle_applications::helper_pod::{MOUNT_PATH, pod_spec};
 use coracle_kubectl::connect::Session;
 use coracle_kubectl::remote::{SessionResult, Socket, Target, copy_streams, open};
 use coracle_kubectl::verbs::exec::query;
-use coracle_kubelet::HELPER_VERB;
 use coracle_kubelet::compose_claim::archive::{self, Tree};
 use coracle_streaming::channel::V5;
-use coracle_upgrade::cluster::BUILT_IN_IMAGE;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
-use serde_json::{Value, json};
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use tokio_util::io::SyncIoBridge;
 
-const CONTAINER: &str = "transfer";
-const PROGRAM: &str = "/coracle";
-pub const MOUNT_PATH: &str = "/data";
 /// Enough to create and format a replicated volume on SD cards.
 const START_TIMEOUT_SECONDS: u64 = 300;
 /// For a step without a tree, whose volume exists.
@@ -51,43 +47,15 @@ impl Transfer {
     }
 }
 
-fn command(step: &[&str]) -> Vec<String> {
-    let words = [PROGRAM, HELPER_VERB].iter().chain(step);
-    words.map(|word| (*word).to_owned()).collect()
-}
-
-/// The `spec` of a pod whose main process is this step. It meets the Pod Security level `baseline`.
-pub fn pod_spec(claim: &str, step: &[&str]) -> Value {
-    json!({
-        "restartPolicy": "Never",
-        "automountServiceAccountToken": false,
-        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}],
-        "containers": [{
-            "name": CONTAINER,
-            "image": BUILT_IN_IMAGE,
-            "imagePullPolicy": "Never",
-            "command": command(step),
-            "volumeMounts": [{"name": "data", "mountPath": MOUNT_PATH}],
-        }],
-    })
-}
-
 /// Ends `work` with an error at Ctrl-C, so that the caller can clean up. Another Ctrl-C then ends the command.
 pub async fn until_interrupted<T>(
     work: impl Future<Output = Result<T, anyhow::Error>>,
 ) -> Result<T, anyhow::Error> {
-    let result = tokio::select! {
+    let mut interrupts = Interrupts::listen()?;
+    tokio::select! {
         result = work => result,
-        _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
-    };
-
-    // Tokio keeps its handler, so Ctrl-C would no longer end the command.
-    coracle_containment::spawn(async {
-        if tokio::signal::ctrl_c().await.is_ok() {
-            std::process::exit(INTERRUPTED.into());
-        }
-    });
-    result
+        () = interrupts.next() => Err(anyhow!("interrupted")),
+    }
 }
 
 /// Waits until the Job's pod runs.

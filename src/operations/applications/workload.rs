@@ -1,7 +1,6 @@
 //! Reads Deployments and pods as Docker's services and containers.
 
-use super::deployed::{annotation, label, name_of};
-use crate::admin::volume::job::is_terminating;
+use crate::project::{label, name_of};
 use anyhow::Context;
 use coracle_client::object_path;
 use coracle_client::status_texts::PULL_ADVANCES;
@@ -11,7 +10,9 @@ use coracle_object::time::unix_seconds;
 use coracle_object_status::compose::{Health, health};
 use coracle_records::compose::{POD_OPTIONS, PodOptions, Restart, SERVICE};
 use coracle_records::compose_control::{ONE_OFF, STOP, Stop};
-use coracle_records::compose_state::Wait;
+use coracle_records::compose_runs::{FINISHED, ONE_SHOT, ROLE, RUN};
+use coracle_records::compose_state::{ProjectRecord, Wait};
+use coracle_restores::objects::{annotation, is_terminating};
 use serde_json::{Value, json};
 
 /// `coracle compose create` has made the service, and it has not been started since.
@@ -35,7 +36,7 @@ pub fn stop_of(pod: &Value) -> Option<Stop> {
     serde_json::from_str(annotation(pod, STOP)?).ok()
 }
 
-fn is_finished(pod: &Value) -> bool {
+pub(crate) fn is_finished(pod: &Value) -> bool {
     matches!(text(pod, "/status/phase"), "Failed" | "Succeeded")
 }
 
@@ -182,6 +183,32 @@ impl Workload {
             && counts == [self.replicas(); 2]
             && self.pods.len() as i64 == self.replicas()
             && !self.pods.iter().any(is_stopping)
+    }
+
+    /// Without a role, it is one once the leader has recorded its run, which it does only for exit code 0.
+    pub(crate) fn is_one_shot(&self, record: &ProjectRecord) -> bool {
+        if let Some(role) = annotation(&self.deployment, ROLE) {
+            return role == ONE_SHOT;
+        }
+
+        let wanted = annotation(&self.deployment, RUN).unwrap_or_default();
+        let runs = || {
+            let all = record.finished.iter();
+            all.filter(|run| run.deployment == self.name() && run.run == wanted)
+        };
+        let has_finished = |pod: &Value| {
+            let set = text(pod, "/metadata/ownerReferences/0/name");
+            annotation(pod, FINISHED).is_some() || runs().any(|run| run.replica_set == set)
+        };
+        let mut current = self
+            .pods
+            .iter()
+            .filter(|pod| !is_terminating(pod))
+            .peekable();
+        match current.peek() {
+            Some(_) => current.all(has_finished),
+            None => runs().next().is_some(),
+        }
     }
 
     /// The names of the Deployments that it waits for.

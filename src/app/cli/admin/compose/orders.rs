@@ -1,0 +1,114 @@
+//! The orders of the Compose verbs, with what only the project's files say.
+
+use super::context::names_in;
+use super::deployed::Deployed;
+use super::options::{Remembered, TranslateArgs};
+use crate::admin::operation;
+use coracle_applications::workload::Workload;
+use coracle_compose::Project;
+use coracle_compose::names::{volume_name, volume_path};
+use coracle_compose::translate::{BindMode, relative_binds};
+use coracle_object::json_fields::{Fields, text};
+use coracle_orders::application::{Compose, File, Order, Verb};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// Of the sources' paths, so that the order has room for them. The copies of further files count as data, and stay.
+const SOURCES_BYTES_MAX: usize = 256 << 10;
+
+/// The project's name is added to `options`, and so is its file unless they have one.
+pub fn order(deployed: &Deployed, verb: Verb, services: &[String], mut options: Compose) -> Order {
+    options.file = options.file.or_else(|| deployed.file.as_ref().map(file));
+    Order {
+        names: services.to_vec(),
+        ..for_all(deployed, verb, options)
+    }
+}
+
+pub async fn carry_out(deployed: &Deployed, order: Order) -> Result<(), anyhow::Error> {
+    operation::carry_out(&deployed.session, order.into()).await
+}
+
+/// The order for all services, whatever the file enables.
+pub fn for_all(deployed: &Deployed, verb: Verb, options: Compose) -> Order {
+    let compose = Compose {
+        project: deployed.name.clone(),
+        ..options
+    };
+    Order {
+        compose: Some(compose),
+        ..Order::new(&deployed.namespace_name, verb, Vec::new())
+    }
+}
+
+/// The order for exactly these workloads, whatever the file enables. `None`: there are none.
+pub fn for_workloads(deployed: &Deployed, verb: Verb, workloads: &[Workload]) -> Option<Order> {
+    let services: Vec<String> = workloads
+        .iter()
+        .flat_map(Workload::services)
+        .cloned()
+        .collect();
+    (!services.is_empty()).then(|| order(deployed, verb, &services, Compose::default()))
+}
+
+pub fn file(project: &Project) -> File {
+    let enabled = names_in(project, "services");
+    let followed = |service: &String| {
+        let needed = project.model.field(["services", service, "depends_on"]);
+        let needed = needed.as_object().into_iter().flatten();
+        let followed = needed.filter(|(_, options)| options.field("restart") == true);
+        (
+            service.clone(),
+            followed.map(|(name, _)| name.clone()).collect(),
+        )
+    };
+
+    let mut volumes = Vec::new();
+    for key in names_in(project, "volumes") {
+        let volume = project.model.field(["volumes", &key]);
+        if volume.field("external") != true {
+            volumes.extend(volume_name(&project.name, text(volume, "/name")).map(volume_path));
+        }
+    }
+    File {
+        restarts_with: enabled.iter().map(followed).collect(),
+        enabled: enabled.into_iter().collect(),
+        disabled: project.disabled_services.keys().cloned().collect(),
+        volumes,
+        sources: BTreeSet::new(),
+    }
+}
+
+/// See [`File::sources`]. A file that cannot be read is no source, so its copy stays.
+pub fn sources(deployed: &Deployed, project: &Project) -> Result<BTreeSet<String>, anyhow::Error> {
+    let options =
+        (Remembered::read(deployed)?.with(&TranslateArgs::default(), project)).options_for_all();
+    let mut sources = BTreeSet::new();
+    if options.binds == Some(BindMode::Direct) {
+        return Ok(sources);
+    }
+
+    let mut bytes = 0;
+    for bind in relative_binds(project, &options) {
+        let entries = walkdir::WalkDir::new(&bind.source).follow_links(true);
+        for entry in entries
+            .into_iter()
+            .flatten()
+            .filter(|entry| entry.file_type().is_file())
+        {
+            let inside = entry.path().strip_prefix(&bind.source)?;
+            let path: std::path::PathBuf = Path::new(&bind.claim_path)
+                .join(inside)
+                .components()
+                .collect();
+            let path = path.display().to_string();
+
+            bytes += path.len() + 3;
+            if bytes > SOURCES_BYTES_MAX {
+                return Ok(sources);
+            }
+            sources.insert(path);
+        }
+    }
+    Ok(sources)
+}
