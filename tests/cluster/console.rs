@@ -4,6 +4,7 @@ mod applications;
 mod browser;
 mod interruptions;
 mod one_shots;
+mod operations;
 mod sites;
 
 use crate::busybox;
@@ -18,10 +19,12 @@ use applications::{
 use browser::Browser;
 use interruptions::{a_log_resumes_and_is_searched_whole, a_silent_node_is_not_shown_as_well};
 use one_shots::a_crashed_service_is_no_one_shot;
+use operations::operations_outlast_their_client_and_their_leader;
 use serde_json::json;
 use sites::a_hub_shows_approves_and_revokes_sites;
 
 tests![
+    operations_outlast_their_client_and_their_leader,
     a_phone_mends_a_deployment,
     a_phone_works_with_applications,
     a_wide_window_works_with_applications_through_an_agent,

@@ -9,11 +9,6 @@ use serde_json::{Value, json};
 /// - Set by: `coracle compose`; editor
 /// - Section: Names that Coracle sets
 pub const STOP: &str = "coracle.dev/compose-stop";
-/// The Deployments that the leader is to stop, as JSON: their generations by UID. A later change to one of them cancels the request.
-/// - On: Namespace
-/// - Set by: The console; anybody who may change the object
-/// - Section: Names that Coracle sets
-pub const STOP_REQUEST: &str = "coracle.dev/compose-stop-request";
 /// The service whose settings the command of `coracle compose run` has.
 /// - On: Any object (label)
 /// - Set by: `coracle compose`; anybody who may change the object

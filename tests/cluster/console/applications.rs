@@ -164,11 +164,10 @@ fn works_with_applications(width: u32, height: u32, agents: usize) {
     node.coracle(&["compose", "-p=shop", "stop", "db", "seed"])
         .must();
     see_services(&browser, 2, "stopped ·");
-    confirm(&browser, "Update");
-    browser.see("db is stopped or has not run");
+    browser.press("Update");
+    browser.see("db is stopped; start it first");
     node.coracle(&["compose", "-p=shop", "start", "db"]).must();
     see_services(&browser, 1, "stopped ·");
-    refuses_to_update_without_a_batch(&browser, node);
     confirm(&browser, "Update");
     browser.see("Newer images for: db, migrate, web.");
     assert!(eventually(
@@ -191,22 +190,6 @@ fn works_with_applications(width: u32, height: u32, agents: usize) {
     browser.see("cannot patch resource \"deployments\"");
     browser.see("cannot get resource \"secrets\"");
     browser.assert_without_exceptions();
-}
-
-/// Single writes could end after the new image is recorded, and before its migration is due.
-fn refuses_to_update_without_a_batch(browser: &Browser, node: &TestNode) {
-    let record = || node.value("shop", "namespace/shop", "{.metadata.annotations}");
-    let before = record();
-    // The answer of a server that is busy with other batches, once.
-    browser.evaluate(
-        "(() => { const real = fetch; window.fetch = async (path, options) => { \
-           if (!path.includes('/coracle/batch/')) return real(path, options); \
-           window.fetch = real; return new Response('too many batches', { status: 429 }); }; })()",
-    );
-
-    confirm(browser, "Update");
-    browser.see("too many batches");
-    assert_eq!(record(), before);
 }
 
 fn logs_stand_together(browser: &Browser) {
@@ -258,7 +241,7 @@ fn stops_in_order_and_repeats_no_one_shot(browser: &Browser, node: &TestNode) {
     };
 
     confirm(browser, "Stop");
-    browser.see("shop stops.");
+    browser.see("The stop of shop has begun.");
     let page = browser.evaluate("location.href");
     browser.open("about:blank");
     assert!(eventually(|| seen(pods()).is_empty()));
@@ -273,11 +256,9 @@ fn stops_in_order_and_repeats_no_one_shot(browser: &Browser, node: &TestNode) {
     see_services(browser, 2, "1 of 1 ready");
     let before = pods();
     confirm(browser, "Restart");
-    let is_one_shot = |pod: &str| pod.contains("migrate") || pod.contains("seed");
-    let is_replaced = |pod: &str| before.contains(pod) == is_one_shot(pod);
-    assert!(eventually(
-        || seen(pods()).lines().all(is_replaced) && read("/v/stops").lines().count() == 4
-    ));
+    browser.see("The restart of shop is done.");
+    assert_eq!(read("/v/stops"), "web\ndb\ndb\nweb\n");
+    assert_eq!(pods(), before);
     assert_eq!(read("/v/runs"), "run\n");
 }
 

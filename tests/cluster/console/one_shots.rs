@@ -1,4 +1,4 @@
-//! The pages tell a one-shot from a crashed service by the project's record.
+//! The server tells a one-shot from a crashed service by the project's record.
 
 use super::Browser;
 use super::applications::{confirm, link};
@@ -35,9 +35,12 @@ pub fn a_crashed_service_is_no_one_shot() {
         node.kubectl(&["-n=shop", "get", "pods", "--no-headers", &selector])
             .stdout
     };
-    let generation = |service: &str| {
-        let deployment = format!("deployment/{service}");
-        node.value("shop", &deployment, "{.metadata.generation}")
+    let restarts = |service: &str| {
+        let selector = format!("-l=coracle.dev/compose-service={service}");
+        let counts = "-o=jsonpath={.items[*].status.containerStatuses[0].restartCount}";
+        node.kubectl(&["-n=shop", "get", "pods", &selector, counts])
+            .must()
+            .stdout
     };
 
     import("broken");
@@ -54,15 +57,9 @@ pub fn a_crashed_service_is_no_one_shot() {
     browser.press("shop");
     browser.see("has ended");
     browser.see("0 of 1 ready");
-    let (seed, crashed) = (generation("seed"), pods_of("worker"));
-    let crashed = crashed.split_whitespace().next().unwrap();
     confirm(&browser, "Restart");
-    assert!(eventually(|| {
-        let pods = seen(pods_of("worker"));
-        pods.lines()
-            .any(|pod| !pod.starts_with(crashed) && pod.contains("Error"))
-    }));
-    assert_eq!(generation("seed"), seed);
+    browser.see("The restart of shop is done.");
+    assert_eq!([restarts("worker"), restarts("seed")], ["1", "0"]);
 
     import("mended");
     confirm(&browser, "Update");
@@ -72,7 +69,7 @@ pub fn a_crashed_service_is_no_one_shot() {
     browser.press("seed");
     browser.see("Settings");
     browser.press("Restart");
-    browser.see("Run seed again?");
+    browser.see("seed is a one-shot");
     browser.press("Cancel");
     browser.press("Back");
 

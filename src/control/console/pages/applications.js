@@ -1,7 +1,7 @@
 // An application is a namespace, which may be a Compose project: the list of them, and the page of one.
 
 import { may } from './api.js';
-import { applicationActions } from './application_actions.js';
+import { followApplication } from './application_actions.js';
 import { h } from './dom.js';
 import { bytes, compare } from './format.js';
 import { linkToKind, pathOf, resourceOf } from './kinds.js';
@@ -75,7 +75,7 @@ export function application(page) {
   const followed = followStatus(page);
   followLoads(page, namespace);
   may('patch', 'apps', 'deployments', namespace).then((allowed) => ((page.state.mayChange = allowed), page.update()));
-  may('patch', '', 'namespaces', namespace).then((allowed) => ((page.state.mayAdminister = allowed), page.update()));
+  const operations = followApplication(page, namespace);
 
   const podsOf = (workload) => selectPods(workload, collections.Pod.all).filter((pod) => !isFinished(pod));
 
@@ -94,9 +94,9 @@ export function application(page) {
       title({ kind: isCompose ? t.composeProject : t.namespace, name: namespace }, isEmpty && !problems.length ? undefined : state),
       h('div', { class: 'actions', key: 'actions' },
         link(t.logs, linkTo('application', namespace, 'log'), 'button primary'),
-        mayChange && collections.Pod.loaded && applicationActions(page, namespace, workloads),
+        operations.buttons(),
         mayChange && !isCompose && link(t.paste, linkTo('paste', namespace))),
-      page.state.progress && h('p', { class: 'banner', role: 'status', key: 'progress' }, page.state.progress),
+      operations.banners(),
       failed && h('p', { class: 'banner bad', key: 'error' }, failed.error.message),
       problems.map((problem, index) => problemCard(problem, { key: `problem ${index}` })),
       links.length > 0 && section(t.openLink, links),

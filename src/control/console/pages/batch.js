@@ -9,15 +9,11 @@ export function patchOf(object, body, type = 'merge') {
   return { isDeletion: false, isOptional: false, uri: pathOfObject(object), contentType: PATCH_TYPES[type], body: JSON.stringify(body) };
 }
 
-export function deletionOf(object) {
-  return { isDeletion: true, isOptional: true, uri: pathOfObject(object), contentType: 'application/json', body: '{}' };
-}
-
 // The user may not patch Deployments, or the server is busy with other batches.
 const REFUSALS = [403, 429];
 
 /** The first failure ends the batch, and nothing is undone. */
-export async function writeBatch(namespace, writes) {
+async function writeBatch(namespace, writes) {
   const { failure } = await get(`/coracle/batch/${encodeURIComponent(namespace)}`, { method: 'POST', body: writes });
   if (failure) throw Object.assign(new Error(failure.message), { mayHaveWorked: isInconclusive(failure) });
 }
@@ -29,5 +25,5 @@ export async function writeAll(namespace, writes) {
   } catch (error) {
     if (!REFUSALS.includes(error.code)) throw error;
   }
-  for (const { isDeletion, uri, contentType, body } of writes) await send(uri, { method: isDeletion ? 'DELETE' : 'PATCH', type: contentType, body });
+  for (const { uri, contentType, body } of writes) await send(uri, { method: 'PATCH', type: contentType, body });
 }

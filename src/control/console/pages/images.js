@@ -10,10 +10,10 @@ import { texts as t } from './texts.js';
 
 const proxy = (node, part) => `${pathOf(resourceOf('Node'), undefined, node, 'proxy')}/images${part ? `/${part}` : ''}`;
 
-export const imagesOf = (node) => get(proxy(node));
+const imagesOf = (node) => get(proxy(node));
 
 /** Returns the image. `say` gets each step. */
-export async function pullImage(node, parameters, say) {
+async function pullImage(node, parameters, say) {
   say(`${node}: …`);
   const answer = await send(`${proxy(node, 'pull')}${query(parameters)}`, { method: 'POST' });
   const progress = progressOf(node, say);

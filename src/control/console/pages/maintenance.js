@@ -2,7 +2,8 @@
 
 import { get, mayCall, send } from './api.js';
 import { h } from './dom.js';
-import { ask, attempt, button, prose } from './parts.js';
+import { askAbout, previewOf } from './operations.js';
+import { attempt, button, prose } from './parts.js';
 import { poll } from './poll.js';
 import { texts as t } from './texts.js';
 
@@ -12,18 +13,9 @@ const ENDED = ['done', 'failed', 'cancelled'];
 
 async function order(purpose, name) {
   const body = { purpose, nodes: [name] };
-  let preview;
-  const isAllowed = await attempt(async () => {
-    // A preview changes nothing, whatever becomes of its request.
-    preview = await get(`${PATH}/preview`, { method: 'POST', body }).catch((error) => Promise.reject(new Error(error.message)));
-    if (preview.refusals.length) throw new Error(preview.refusals.join(' '));
-  });
-  if (!isAllowed) return;
-
-  const texts = t.maintenance[purpose];
-  const lines = [texts.why, ...preview.warnings.map((warning) => h('strong', {}, warning)), ...preview.steps];
-  const question = lines.map((line) => h('span', { class: 'sentence' }, line));
-  if (!(await ask(texts.sure(name), question, texts.agree, preview.warnings.length ? 'danger' : 'primary'))) return;
+  const preview = await previewOf(`${PATH}/preview`, body);
+  const { sure, why, agree } = t.maintenance[purpose];
+  if (!preview || !(await askAbout(preview, { title: sure(name), why, agree }))) return;
   await attempt(() => send(PATH, { method: 'POST', body: { ...body, accepted: preview.losses } }));
 }
 

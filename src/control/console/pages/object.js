@@ -108,7 +108,7 @@ function workload(page, target) {
     if (generation !== current.metadata.generation) {
       // Another version may be the previous one now.
       generation = current.metadata.generation;
-      workloadActions(target).then((buttons) => ((actions = buttons), page.update()));
+      workloadActions(target).then((buttons) => ((actions = buttons), page.update()), () => (generation = undefined));
     }
     pods ??= podsOf(page, namespace, labelsOf(current.spec.selector?.matchLabels));
     look(pods.collection.items, pods.collection.generation);

@@ -1,7 +1,8 @@
 // The first page: is everything well, and if not, what is wrong, why, and what helps.
 
 import { getLocal, labelsOf, may, query } from './api.js';
-import { cordon, ownerOf, previousVersion, undo } from './actions.js';
+import { cordon, ownerOf } from './actions.js';
+import { verbButton, verbsOf } from './application_actions.js';
 import { causeOf, failingContainer, nodeProblems, podProblems } from './causes.js';
 import { connection } from './connection.js';
 import { h } from './dom.js';
@@ -156,8 +157,7 @@ async function mendsFor({ object }) {
   const cause = pod && causeOf(pod)?.cause;
   const buttons = [];
   if (['Deployment', 'StatefulSet', 'DaemonSet'].includes(workload?.kind)) {
-    const allowed = await may('patch', 'apps', resourceOf(workload.kind).plural, workload.namespace);
-    if (allowed && (await previousVersion(workload, getLocal))) buttons.push(button(t.undo, () => undo(workload), { look: 'primary', key: 'undo' }));
+    if ((await verbsOf(workload)).includes('undo')) buttons.push(verbButton('undo', workload, { look: 'primary' }));
   }
   const hasLog = pod && [...(pod.status.containerStatuses ?? []), ...(pod.status.initContainerStatuses ?? [])].some((one) => one.containerID || one.lastState?.terminated);
   const container = hasLog && pod.spec.containers.length + (pod.spec.initContainers?.length ?? 0) > 1 && failingContainer(pod);

@@ -7,7 +7,6 @@ mod dependencies;
 mod one_shots;
 mod pins;
 mod restarts;
-mod stop_request;
 mod stops;
 #[cfg(test)]
 mod tests;
@@ -74,10 +73,8 @@ impl Controller for ComposeProjects {
         };
         let pods: Vec<&PodView> = state.pods.in_namespace(&key.1).map(AsRef::as_ref).collect();
         let gated = pods.iter().filter(|pod| is_gated(pod));
-        let requested = stop_request::advance(state, namespace);
         let stored = match read_record(namespace) {
             Ok(record) => record,
-            Err(_) if !requested.is_empty() => return Plan::of(requested),
             Err(wait) => return Plan::of(gated.filter_map(|pod| explain(pod, &wait)).collect()),
         };
 
@@ -103,11 +100,6 @@ impl Controller for ComposeProjects {
                 resource_version: namespace.metadata.resource_version.clone(),
                 patch: record.patch(),
             });
-        }
-
-        // A one-shot that has just ended is recorded before its pod is stopped.
-        if !requested.is_empty() {
-            return Plan::of(if record == stored { requested } else { actions });
         }
 
         let leaving = dependencies::leaving(state, &pods);

@@ -1,6 +1,6 @@
-//! Completes `coracle compose stop`, and removes the stopped pods that are no longer of use.
+//! Completes the stop of a service, and removes the stopped pods that are no longer of use.
 //!
-//! The command ends the pods, which stay with their logs. Scaling down first would delete them.
+//! The operation ends the pods, which stay with their logs. Scaling down first would delete them.
 
 use super::replica_set;
 use crate::action::{Action, Target};
@@ -72,7 +72,7 @@ pub fn scale_down(state: &ClusterState, pod: &PodView) -> Option<Action> {
 }
 
 /// `None`: it has no replicas.
-pub fn scale_to_zero(packed: &PackedDeployment) -> Option<Action> {
+fn scale_to_zero(packed: &PackedDeployment) -> Option<Action> {
     let replicas = packed.replicas.filter(|replicas| *replicas > 0)?;
     Some(Action::PatchKeepingManagers {
         target: Target::of::<Deployment>(&packed.identity),
