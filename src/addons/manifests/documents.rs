@@ -1,7 +1,7 @@
 //! Splits the text of a manifest into objects. Each keeps its place for error messages.
 
-use anyhow::Context;
 use coracle_kustomize::{Budget, other_formats};
+use coracle_object::decode::YamlError;
 use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_object::{decode, documents};
 use serde_json::Value;
@@ -10,6 +10,11 @@ use serde_json::Value;
 const LIST_DEPTH_MAX: usize = 8;
 /// Longest apiVersion and kind of a list, together.
 const TYPE_BYTES_MAX: usize = 512;
+
+const PARSING: &str = "parsing";
+const VALIDATING: &str = "validating";
+
+pub type YamlDecoder = fn(&str) -> Result<Value, YamlError>;
 
 /// An object and its source.
 #[derive(Debug, Clone, PartialEq)]
@@ -20,6 +25,8 @@ pub struct Document {
     pub number: usize,
     /// First line of the document, counted from 1; 0 if a kustomization has built the object.
     pub line: usize,
+    /// Its path in a list, such as `.items[2]`; empty if it is the whole document.
+    pub item: String,
     pub object: Value,
 }
 
@@ -42,10 +49,46 @@ impl Document {
     }
 
     /// Replaces a list by its items, and checks that each object has a kind.
-    pub fn flatten(self) -> Result<Vec<Document>, anyhow::Error> {
+    pub fn flatten(self) -> Result<Vec<Document>, ParseError> {
         let mut documents = Vec::new();
         flatten(self, LIST_DEPTH_MAX, &mut documents)?;
         Ok(documents)
+    }
+
+    fn error(&self, step: &'static str, problem: String) -> ParseError {
+        ParseError {
+            step,
+            location: self.location(),
+            line: self.line,
+            item: self.item.clone(),
+            problem,
+        }
+    }
+}
+
+/// Why a text is no manifest.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("error {step} {location}: {problem}")]
+pub struct ParseError {
+    /// kubectl's word for it.
+    step: &'static str,
+    location: String,
+    /// In the whole text, from 1. With an `item`, the first line of its list.
+    pub line: usize,
+    /// As [`Document::item`].
+    pub item: String,
+    pub problem: String,
+}
+
+impl ParseError {
+    fn syntax(source: &str, number: usize, line: usize, problem: String) -> ParseError {
+        ParseError {
+            step: PARSING,
+            location: location(source, number, line),
+            line,
+            item: String::new(),
+            problem,
+        }
     }
 }
 
@@ -57,7 +100,7 @@ fn location(source: &str, number: usize, line: usize) -> String {
 }
 
 /// Splits `text` into documents and parses them. Lists are replaced by their items.
-pub fn parse(source: &str, text: &str) -> Result<Vec<Document>, anyhow::Error> {
+pub fn parse(source: &str, text: &str) -> Result<Vec<Document>, ParseError> {
     parse_within(source, text, &Budget::new(usize::MAX))
 }
 
@@ -66,12 +109,22 @@ pub fn parse_within(
     source: &str,
     text: &str,
     budget: &Budget,
-) -> Result<Vec<Document>, anyhow::Error> {
+) -> Result<Vec<Document>, ParseError> {
+    parse_with(source, text, budget, decode::strict_yaml)
+}
+
+/// The same with a decoder that has limits of its own: the budget counts a YAML document only after its aliases have grown.
+pub fn parse_with(
+    source: &str,
+    text: &str,
+    budget: &Budget,
+    decode_yaml: YamlDecoder,
+) -> Result<Vec<Document>, ParseError> {
     let mut documents = Vec::new();
     let raw = if documents::is_json(text) {
         json_documents(source, text, budget)?
     } else {
-        yaml_documents(source, text, budget)?
+        yaml_documents(source, text, budget, decode_yaml)?
     };
     for document in raw {
         documents.extend(document.flatten()?);
@@ -83,28 +136,23 @@ fn yaml_documents(
     source: &str,
     text: &str,
     budget: &Budget,
-) -> Result<Vec<Document>, anyhow::Error> {
-    let read =
-        documents::read(text, |text| budget.keep(decode::strict_yaml(text)?)).map_err(|error| {
-            let origin = location(source, error.number, error.line);
-            anyhow::anyhow!("error parsing {origin}: {}", error.problem)
-        })?;
+    decode_yaml: YamlDecoder,
+) -> Result<Vec<Document>, ParseError> {
+    let read = documents::read(text, |text| budget.keep(decode_yaml(text)?))
+        .map_err(|error| ParseError::syntax(source, error.number, error.line, error.problem))?;
     let numbered = read.into_iter().zip(1..);
     Ok(numbered
         .map(|(document, number)| Document {
             source: source.to_owned(),
             number,
             line: document.line,
+            item: String::new(),
             object: document.value,
         })
         .collect())
 }
 
-fn json_documents(
-    source: &str,
-    text: &str,
-    budget: &Budget,
-) -> Result<Vec<Document>, anyhow::Error> {
+fn json_documents(source: &str, text: &str, budget: &Budget) -> Result<Vec<Document>, ParseError> {
     let mut documents = Vec::new();
     // The decoder has no limit of its own, so the values are counted before they exist.
     let value_bytes = text.bytes().map(|byte| match byte {
@@ -114,27 +162,29 @@ fn json_documents(
     });
     budget
         .allocate(value_bytes.fold(0, usize::saturating_add))
-        .with_context(|| source.to_owned())?;
+        .map_err(|error| ParseError::syntax(source, 1, 1, error.to_string()))?;
+
     let (mut line, mut counted) = (1, 0);
     let mut stream = serde_json::Deserializer::from_str(text).into_iter::<Value>();
     loop {
-        let read = text.get(counted..stream.byte_offset()).unwrap_or_default();
-        line += read.matches('\n').count();
-        counted = stream.byte_offset();
+        let rest = text.get(stream.byte_offset()..).unwrap_or_default();
+        let start = text.len() - rest.trim_start().len();
+        let skipped = text.get(counted..start).unwrap_or_default();
+        line += skipped.matches('\n').count();
+        counted = start;
+
         let Some(next) = stream.next() else {
             return Ok(documents);
         };
         let number = documents.len() + 1;
         let object = next.map_err(|error| {
-            anyhow::anyhow!(
-                "error parsing {}: {error}",
-                location(source, number, error.line().max(1))
-            )
+            ParseError::syntax(source, number, error.line().max(1), error.to_string())
         })?;
         documents.push(Document {
             source: source.to_owned(),
             number,
             line,
+            item: String::new(),
             object,
         });
     }
@@ -144,15 +194,14 @@ fn flatten(
     mut document: Document,
     depth: usize,
     into: &mut Vec<Document>,
-) -> Result<(), anyhow::Error> {
-    let location = document.location();
-    anyhow::ensure!(
-        document.object.is_object(),
-        "error parsing {location}: expected an object with apiVersion and kind, not {}",
-        kind_of(&document.object)
-    );
+) -> Result<(), ParseError> {
+    if !document.object.is_object() {
+        let found = kind_of(&document.object);
+        let problem = format!("expected an object with apiVersion and kind, not {found}");
+        return Err(document.error(PARSING, problem));
+    }
     if let Some(defect) = other_formats::defect(&document.object) {
-        anyhow::bail!("error validating {location}: {defect}");
+        return Err(document.error(VALIDATING, defect));
     }
 
     for field in ["apiVersion", "kind"] {
@@ -164,7 +213,7 @@ fn flatten(
         if !set {
             let hint = other_formats::guess(&document.object)
                 .map_or_else(String::new, |guess| format!(": {guess}"));
-            anyhow::bail!("error validating {location}: {field} not set{hint}");
+            return Err(document.error(VALIDATING, format!("{field} not set{hint}")));
         }
     }
 
@@ -173,7 +222,9 @@ fn flatten(
         into.push(document);
         return Ok(());
     }
-    anyhow::ensure!(depth > 0, "{location}: lists nested too deep");
+    if depth == 0 {
+        return Err(document.error(PARSING, "lists nested too deep".to_owned()));
+    }
     let item_kind = document
         .kind()
         .strip_suffix("List")
@@ -181,12 +232,12 @@ fn flatten(
         .to_owned();
     let api_version = document.api_version().to_owned();
     // Each item gets a copy.
-    anyhow::ensure!(
-        api_version.len() + item_kind.len() <= TYPE_BYTES_MAX,
-        "{location}: apiVersion and kind are longer than {TYPE_BYTES_MAX} bytes"
-    );
+    if api_version.len() + item_kind.len() > TYPE_BYTES_MAX {
+        let problem = format!("apiVersion and kind are longer than {TYPE_BYTES_MAX} bytes");
+        return Err(document.error(VALIDATING, problem));
+    }
     if let Value::Array(items) = document.object.field_mut("items").take() {
-        for mut object in items {
+        for (index, mut object) in items.into_iter().enumerate() {
             // Items of a typed list (`PodList`) may omit apiVersion and kind.
             if let Value::Object(map) = &mut object
                 && !item_kind.is_empty()
@@ -197,6 +248,7 @@ fn flatten(
             }
             let item = Document {
                 source: document.source.clone(),
+                item: format!("{}.items[{index}]", document.item),
                 object,
                 ..document
             };

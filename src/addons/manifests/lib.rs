@@ -18,7 +18,8 @@ pub mod kept;
 pub mod manifest;
 pub mod objects;
 pub mod other_kinds;
-mod redact;
+pub mod outline;
+pub mod redact;
 mod sync;
 pub mod warnings;
 

@@ -136,7 +136,7 @@ impl<'a> Objects<'a> {
     }
 
     /// The kind's entry in the API's discovery; `None` if the API does not have it.
-    async fn resource(
+    pub async fn resource(
         &mut self,
         api_version: &str,
         kind: &str,

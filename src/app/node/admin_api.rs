@@ -1,6 +1,7 @@
 //! A server's admin API below `/coracle/`: status, snapshots, encryption keys of Secrets, members,
 //! certificates, operations and the maintenance of nodes.
 
+use super::apply::{self, ApplyApi};
 use super::generation::{CONFIRM_PATH, forks};
 use super::membership::members::Members;
 use super::membership::removal::NodeRemover;
@@ -51,6 +52,7 @@ pub struct ServerAdminApi {
     health: Arc<Health>,
     overview: Arc<Overview>,
     operation_permits: Arc<Semaphore>,
+    apply: ApplyApi,
 }
 
 impl ServerAdminApi {
@@ -70,6 +72,7 @@ impl ServerAdminApi {
         };
         ServerAdminApi {
             clients,
+            apply: ApplyApi::default(),
             source,
             snapshots,
             at_rest: raft.encryption_at_rest(),
@@ -93,6 +96,11 @@ impl AdminApi for ServerAdminApi {
     }
 
     fn call(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        if request.uri().path() == apply::PATH {
+            let answer = self.apply.clone().answer(self.clients.of_user.clone(), request);
+            return Box::pin(async { answer.await.unwrap_or_else(ApiError::into_response) });
+        }
+
         let (source, at_rest) = (self.source.clone(), self.at_rest.clone());
         let permits = Arc::clone(&self.operation_permits);
         let (members, report) = (self.members.clone(), self.report.clone());

@@ -5,6 +5,7 @@
 
 mod admin_api;
 mod agent;
+mod apply;
 mod clock;
 mod cluster_backup;
 pub mod data_dir;

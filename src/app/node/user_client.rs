@@ -29,7 +29,9 @@ impl Transport for UserTransport {
     }
 }
 
-pub fn factory(api: Api) -> Arc<dyn Fn(User) -> Client + Send + Sync> {
+pub type Factory = Arc<dyn Fn(User) -> Client + Send + Sync>;
+
+pub fn factory(api: Api) -> Factory {
     Arc::new(move |user| {
         let api = api.clone();
         Client::new(UserTransport { api, user })

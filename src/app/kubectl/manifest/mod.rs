@@ -91,6 +91,7 @@ fn build_kustomization(directory: &Path) -> Result<Vec<Document>, anyhow::Error>
             source: directory.display().to_string(),
             number,
             line: 0,
+            item: String::new(),
             object,
         };
         documents.extend(document.flatten()?);

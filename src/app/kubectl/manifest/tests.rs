@@ -117,7 +117,7 @@ fn lists_json_and_octal_numbers() {
         "{\"apiVersion\":\"v1\",\"kind\":\"Pod\"}\n{\"apiVersion\":\"v1\",\"kind\":\"Secret\"}",
     )
     .unwrap();
-    assert_eq!((json.len(), json[1].line), (2, 1));
+    assert_eq!((json.len(), json[1].line), (2, 2));
     let octal = parse(
         "f",
         "apiVersion: v1\nkind: Pod\nmode: 0644\ntext: '0644'\n80: x\n",

@@ -2,11 +2,14 @@
 
 use crate::print::document;
 use anyhow::Context;
-use coracle_object::json_fields::{FieldsMut, at};
+use coracle_object::json_fields::{FieldsMut, at, map, text};
 use serde_json::Value;
 
 /// kubectl's annotation. Sharing it lets users mix kubectl and coracle.
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// The API's limit on the keys and values of an object's annotations.
+const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
 
 /// Adds the last-applied annotation, byte for byte as kubectl writes it (compact, sorted keys, a final newline), so
 /// that alternating between the two commands causes no changes.
@@ -45,6 +48,14 @@ pub fn with_last_applied(object: &Value) -> Result<Value, anyhow::Error> {
         .context("metadata.annotations must be an object")?
         .insert(LAST_APPLIED.to_owned(), Value::String(text));
     Ok(bare)
+}
+
+/// Whether the API accepts the object together with its last-applied annotation.
+pub fn fits_annotations(object: &Value) -> Result<bool, anyhow::Error> {
+    let annotated = with_last_applied(object)?;
+    let annotations = map(&annotated, "/metadata/annotations").iter();
+    let sizes = annotations.map(|(key, value)| key.len() + text(value, "").len());
+    Ok(sizes.sum::<usize>() <= ANNOTATIONS_BYTES_MAX)
 }
 
 /// The last applied object; `None` if the annotation is missing or not JSON.

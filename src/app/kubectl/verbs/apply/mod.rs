@@ -5,7 +5,7 @@ mod last_applied;
 mod server_side;
 pub mod three_way;
 
-pub use last_applied::with_last_applied;
+pub use last_applied::{LAST_APPLIED, with_last_applied};
 
 use super::write_args::{DryRun, Validate, WriteArgs};
 use crate::Outcome;
@@ -17,9 +17,9 @@ use crate::object_ref::ObjectRef;
 use crate::print::object_format::ObjectFormat;
 use crate::print::result::ResultPrinter;
 use anyhow::Context;
-use coracle_client::ClientError;
+use coracle_client::{ClientError, optional};
 use coracle_object::json_fields::at;
-use last_applied::{LAST_APPLIED, last_applied};
+use last_applied::{fits_annotations, last_applied};
 use serde_json::Value;
 use std::process::ExitCode;
 
@@ -151,6 +151,20 @@ impl Target<'_> {
             }
         }
         Ok(self.attempt(&modified).await?)
+    }
+
+    /// Like [`Target::apply`], but the server merges an object that is too large for the last-applied annotation.
+    pub async fn apply_any_size(&self, object: &Value) -> Result<ApplyResult, anyhow::Error> {
+        if fits_annotations(object)? {
+            return self.apply(object).await;
+        }
+
+        let before = optional(self.reference.fetch(self.session, None).await)?;
+        let result = server_side::apply(self, object, &server_side::FORCED).await?;
+        Ok(ApplyResult {
+            before: before.unwrap_or_default(),
+            ..result
+        })
     }
 
     async fn attempt(&self, modified: &Value) -> Result<ApplyResult, ClientError> {

@@ -22,6 +22,12 @@ pub struct ServerSideArgs {
     force_conflicts: bool,
 }
 
+/// Overwrites others' fields, as a client-side apply does.
+pub const FORCED: ServerSideArgs = ServerSideArgs {
+    server_side: true,
+    force_conflicts: true,
+};
+
 pub async fn apply(
     target: &Target<'_>,
     object: &Value,
