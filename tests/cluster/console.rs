@@ -5,6 +5,7 @@ mod browser;
 mod interruptions;
 mod one_shots;
 mod operations;
+mod paste;
 mod sites;
 
 use crate::busybox;
@@ -20,6 +21,10 @@ use browser::Browser;
 use interruptions::{a_log_resumes_and_is_searched_whole, a_silent_node_is_not_shown_as_well};
 use one_shots::a_crashed_service_is_no_one_shot;
 use operations::operations_outlast_their_client_and_their_leader;
+use paste::{
+    a_phone_pastes_manifests, a_wide_window_pastes_manifests,
+    applying_is_bounded_and_lends_no_rights,
+};
 use serde_json::json;
 use sites::a_hub_shows_approves_and_revokes_sites;
 
@@ -33,6 +38,9 @@ tests![
     a_silent_node_is_not_shown_as_well,
     a_log_resumes_and_is_searched_whole,
     a_crashed_service_is_no_one_shot,
+    a_phone_pastes_manifests,
+    a_wide_window_pastes_manifests,
+    applying_is_bounded_and_lends_no_rights,
     a_hub_shows_approves_and_revokes_sites
 ];
 

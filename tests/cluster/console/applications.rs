@@ -283,11 +283,11 @@ fn pastes_manifests(browser: &Browser, node: &TestNode) {
     fill(browser, "#namespace", "news");
     fill(browser, "#manifests", SHOP);
     browser.press("Preview");
-    browser.see("is a Compose file");
+    browser.see("is a Docker Compose file");
 
     fill(browser, "#manifests", MANIFESTS);
     browser.press("Preview");
-    browser.see("Secret login in news will be created");
+    browser.see("Secret login in news will be applied after Namespace news");
     node.kubectl(&["get", "namespace", "news"])
         .must_fail_with("not found");
     browser.press("Apply");

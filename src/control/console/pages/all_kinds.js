@@ -16,7 +16,7 @@ const isCustom = (group) => group.includes('.') && !group.endsWith('.k8s.io');
 let known;
 
 /** All listable resources, of each group the version that the server prefers. */
-export function resources() {
+function resources() {
   known ??= Promise.all(['/api', '/apis'].map((path) => get(path, { accept: DISCOVERY }))).then(
     (answers) => answers.flatMap((answer) => answer.items.flatMap(({ metadata, versions }) => {
       const { version, resources: all } = versions[0];

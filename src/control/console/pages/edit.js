@@ -1,13 +1,15 @@
-// An object as YAML. The server's errors stand beside the lines that they are about.
+// An object as YAML, to read or to change.
 
 import { mayAccess, send } from './api.js';
 import { h } from './dom.js';
+import { editor, lineButton } from './editor.js';
 import { pathOf } from './kinds.js';
 import { title } from './object.js';
 import { ask, button, failureText, notice } from './parts.js';
 import { texts as t } from './texts.js';
 import { linesOf, rebase, withoutOwners } from './yaml_lines.js';
 
+const BOX = 'yaml';
 const YAML = 'application/yaml';
 
 export function edit(page, target) {
@@ -59,33 +61,16 @@ export function edit(page, target) {
 
   return () => {
     if (state.text === undefined) return [title(target), h('p', { class: 'quiet', key: 'empty' }, state.failure ?? t.loading)];
-    const lines = state.text.split('\n');
-    const columns = Math.max(...lines.map((line) => line.length)) + 2;
-    const at = (number) => state.errors.filter((error) => error.line === number).map((error) => error.message).join('; ');
-    const jump = (number) => () => {
-      const area = document.getElementById('yaml');
-      const start = lines.slice(0, number - 1).join('\n').length + (number > 1 ? 1 : 0);
-      area.focus();
-      area.setSelectionRange(start, start + lines[number - 1].length);
-      area.parentElement.querySelector('.wrong')?.scrollIntoView({ block: 'center' });
-    };
     return [
       title(target),
       h('div', { class: 'actions', key: 'actions' },
         state.maySave && button(t.save, save, { key: 'save', look: 'primary', disabled: Boolean(state.saving) }), button(t.reload, reload, { key: 'reload' })),
       state.errors.length > 0 && h('ul', { class: 'banner bad', role: 'alert', key: 'errors' }, state.errors.map((error, index) =>
-        h('li', { key: index }, error.line && button(t.line(error.line), jump(error.line), { look: 'plain' }), ' ', error.message))),
-      h('div', { class: 'editor', key: 'editor' },
-        h('div', { class: 'numbers', 'aria-hidden': 'true' }, lines.map((_, index) => h('div', { class: at(index + 1) ? 'wrong' : '' }, String(index + 1)))),
-        h('div', { class: 'sheet' },
-          h('textarea', {
-            id: 'yaml', 'aria-label': t.editing(name), wrap: 'off', spellcheck: 'false', autocapitalize: 'off', autocomplete: 'off', rows: lines.length, cols: columns,
-            readonly: state.maySave === false, value: state.text, oninput: (event) => ((state.text = event.target.value), page.update()),
-          }),
-          h('div', { class: 'remarks', 'aria-hidden': 'true' }, lines.map((line, index) => {
-            const remark = at(index + 1);
-            return h('div', {}, remark && h('span', { style: { marginLeft: `${line.length + 2}ch` } }, remark));
-          })))),
+        h('li', { key: index }, error.line && lineButton(BOX, error.line), ' ', error.message))),
+      editor(state.text, state.errors, {
+        id: BOX, 'aria-label': t.editing(name), readonly: state.maySave === false,
+        oninput: (event) => ((state.text = event.target.value), page.update()),
+      }),
     ];
   };
 }

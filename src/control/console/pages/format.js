@@ -39,13 +39,5 @@ export function printable(text) {
   return String(text ?? '').replace(CONTROL, '');
 }
 
-/** At most `length` characters of `text`, around its first difference from `other`. */
-export function excerpt(text, other = '', length) {
-  let same = 0;
-  while (same < text.length && text[same] === other[same]) same += 1;
-  const start = same < length / 2 ? 0 : same - length / 4;
-  return `${start ? '…' : ''}${text.slice(start, start + length)}${start + length < text.length ? '…' : ''}`;
-}
-
 /** Compares names as people sort them: `web-2` before `web-10`. */
 export const { compare } = new Intl.Collator('en', { numeric: true });
