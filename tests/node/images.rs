@@ -2,13 +2,11 @@
 
 use crate::busybox;
 use crate::common::registry::Registry;
-use crate::common::seen;
 use crate::common::{
-    CommandResult, TestNode, eventually, free_port, run, run_with_input, wait_for_output,
+    TestNode, eventually, run, run_with_input, wait_for_output,
 };
 use crate::{namespace, shared};
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 tests![
     a_pod_runs_an_image_pulled_from_a_registry,

@@ -97,7 +97,10 @@ impl AdminApi for ServerAdminApi {
 
     fn call(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         if request.uri().path() == apply::PATH {
-            let answer = self.apply.clone().answer(self.clients.of_user.clone(), request);
+            let answer = self
+                .apply
+                .clone()
+                .answer(self.clients.of_user.clone(), request);
             return Box::pin(async { answer.await.unwrap_or_else(ApiError::into_response) });
         }
 

@@ -1,26 +1,24 @@
 //! Serves the orders for nodes' maintenance, and lets the leader carry them through.
 
-use crate::Node;
+use crate::{Node, operations};
 use axum::body::Body;
 use coracle_api::User;
 use coracle_api::status::{ApiError, ApiResult, json_response};
 use coracle_client::Client;
+use coracle_executor::Rights;
 use coracle_maintenance::Error;
-use coracle_object::json_fields::boolean;
+use coracle_orders::plan::Right;
 use coracle_records::maintenance::{Order, PATH, PREVIEW_PATH, Purpose};
 use http::{Method, Request, Response};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::watch;
 
-/// Enough for the losses of a few thousand workloads, and less than their ConfigMap holds.
-const ORDER_BYTES_MAX: usize = 512 << 10;
-
-/// A verb, a resource and its subresource, in all namespaces.
-type Right = (&'static str, &'static str, &'static str);
-const CORDON: Right = ("patch", "nodes", "");
-const SEE_PODS: Right = ("list", "pods", "");
-const EVICT: Right = ("create", "pods", "eviction");
-const REACH_HOST: Right = ("create", "nodes", "proxy");
+/// A verb and a resource, in all namespaces.
+type Step = (&'static str, &'static str);
+const CORDON: Step = ("patch", "nodes");
+const SEE_PODS: Step = ("list", "pods");
+const EVICT: Step = ("create", "pods/eviction");
+const REACH_HOST: Step = ("create", "nodes/proxy");
 
 /// `client` has all rights.
 pub async fn answer(client: &Client, request: Request<Body>) -> ApiResult<Response<Body>> {
@@ -67,45 +65,22 @@ fn api_error(error: Error) -> ApiError {
 }
 
 async fn authorized_order(client: &Client, user: &User, body: Body) -> ApiResult<Order> {
-    let bytes = axum::body::to_bytes(body, ORDER_BYTES_MAX).await;
-    let bytes =
-        bytes.map_err(|error| ApiError::bad_request(format!("cannot read the order: {error}")))?;
-    let order: Order = serde_json::from_slice(&bytes)
-        .map_err(|error| ApiError::bad_request(format!("the order is invalid: {error}")))?;
-
-    let rights: &[Right] = match order.purpose {
+    let order: Order = operations::read(body).await?;
+    let steps: &[Step] = match order.purpose {
         Purpose::SwitchOff => &[CORDON, SEE_PODS, EVICT],
         Purpose::Reboot => &[CORDON, SEE_PODS, EVICT, REACH_HOST],
     };
-    authorize(client, user, rights).await?;
+    authorize(client, user, steps).await?;
     Ok(order)
 }
 
 /// The leader lends nobody its rights.
-async fn authorize(client: &Client, user: &User, rights: &[Right]) -> ApiResult<()> {
-    for (verb, resource, subresource) in rights {
-        let review: Value = json!({"spec": {
-            "user": user.name, "groups": user.groups, "uid": user.uid, "extra": user.extra,
-            "resourceAttributes": {"verb": verb, "resource": resource, "subresource": subresource},
-        }});
-        let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-        let decision = client
-            .send_value(Method::POST, path, Some(("application/json", &review)))
-            .await;
-
-        if !boolean(
-            &decision.map_err(|error| api_error(error.into()))?,
-            "/status/allowed",
-        ) {
-            let target = format!("{resource}/{subresource}");
-            return Err(ApiError::forbidden(format!(
-                "user {:?} cannot {verb} {} in the whole cluster, which is a step of this order",
-                user.name,
-                target.trim_end_matches('/')
-            )));
-        }
-    }
-    Ok(())
+async fn authorize(client: &Client, user: &User, steps: &[Step]) -> ApiResult<()> {
+    let rights = steps
+        .iter()
+        .map(|(verb, resource)| Right::new(verb, resource, ""));
+    let checked = Rights::of(client, user).require(&rights.collect()).await;
+    checked.map_err(operations::api_error)
 }
 
 impl Node {

@@ -13,7 +13,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Half of what its Secret holds.
+/// Half of what the object of its record holds.
 const ORDER_BYTES_MAX: usize = 512 << 10;
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -52,7 +52,7 @@ pub async fn answer(clients: &Clients, request: Request<Body>) -> ApiResult<Resp
     Ok(json_response(200, outcome.map_err(api_error)?.to_string()))
 }
 
-async fn read<T: DeserializeOwned>(body: Body) -> ApiResult<T> {
+pub async fn read<T: DeserializeOwned>(body: Body) -> ApiResult<T> {
     let reading = tokio::time::timeout(READ_TIMEOUT, axum::body::to_bytes(body, ORDER_BYTES_MAX));
     let bytes = (reading
         .await
@@ -62,7 +62,7 @@ async fn read<T: DeserializeOwned>(body: Body) -> ApiResult<T> {
         .map_err(|error| ApiError::bad_request(format!("the order is invalid: {error}")))
 }
 
-fn api_error(error: Error) -> ApiError {
+pub fn api_error(error: Error) -> ApiError {
     let message = error.to_string();
     match error {
         Error::Refused(_) => ApiError::bad_request(message),

@@ -18,6 +18,7 @@ mod task;
 pub use leader::run;
 pub use orders::Orders;
 pub use problems::UnseenFailures;
+pub use rights::Rights;
 
 use coracle_api::User;
 use coracle_client::{Client, ClientError};

@@ -51,6 +51,10 @@ impl Browser {
     /// Starts a browser in a network namespace where nothing else changes: it aborts all requests whenever an interface
     /// comes or goes.
     pub fn start(place: &NetworkNamespace) -> Browser {
+        // A link-local address would appear after a second or two, and the browser would abort its requests then.
+        let without_ipv6 = ["-ew", "net.ipv6.conf.eth0.disable_ipv6=1"];
+        crate::common::run(place.command("sysctl").args(without_ipv6)).must();
+
         let profile = tempfile::tempdir().unwrap();
         let mut command = place.command("sh");
         command.args(["-c", START, PROGRAM]).args(FLAGS);

@@ -3,7 +3,7 @@
 use super::Browser;
 use super::applications::{fill, link};
 use crate::common::host::require_programs;
-use crate::common::{TestNode, eventually, run, seen};
+use crate::common::{TestNode, eventually, seen};
 use crate::lab::Lab;
 use serde_json::{Value, json};
 use std::time::Instant;
@@ -81,9 +81,6 @@ fn with_console(width: u32, height: u32, test: impl FnOnce(&Browser, &TestNode))
     let mut lab = Lab::cluster(1, 0);
     let phone = lab.add_node();
     let network = lab.network_namespace(phone);
-    // A link-local address would appear after a second or two, and the browser would abort its requests then.
-    let without_ipv6 = ["-ew", "net.ipv6.conf.eth0.disable_ipv6=1"];
-    run(network.command("sysctl").args(without_ipv6)).must();
     let (browser, node) = (Browser::start(&network), &lab.nodes[0]);
 
     browser.resize(width, height);

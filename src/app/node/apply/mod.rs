@@ -11,8 +11,8 @@ mod report;
 use crate::user_client::Factory;
 use applier::Applier;
 use axum::body::Body;
-use coracle_api::status::{ApiError, ApiResult, json_response};
 use coracle_api::User;
+use coracle_api::status::{ApiError, ApiResult, json_response};
 use coracle_client::Client;
 use coracle_object::names;
 use coracle_shares::{Pool, Resource};
@@ -50,7 +50,11 @@ impl Default for ApplyApi {
 }
 
 impl ApplyApi {
-    pub async fn answer(self, client_of: Factory, request: Request<Body>) -> ApiResult<Response<Body>> {
+    pub async fn answer(
+        self,
+        client_of: Factory,
+        request: Request<Body>,
+    ) -> ApiResult<Response<Body>> {
         let (head, body) = request.into_parts();
         let user: &User = head.extensions.get().ok_or_else(ApiError::unauthorized)?;
         if head.method != Method::POST {
