@@ -2,9 +2,7 @@
 
 use crate::busybox;
 use crate::common::registry::Registry;
-use crate::common::{
-    TestNode, eventually, run, run_with_input, wait_for_output,
-};
+use crate::common::{TestNode, eventually, run, run_with_input, wait_for_output};
 use crate::{namespace, shared};
 use std::process::Command;
 

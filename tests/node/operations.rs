@@ -14,6 +14,7 @@ tests![
     an_operation_needs_the_rights_of_its_steps_until_its_end,
     ctrl_c_saves_the_data_and_the_last_word_counts,
     a_stop_holds_against_an_autoscaler,
+    a_deletion_yields_only_to_those_who_may_and_spares_data_in_use,
 ];
 
 fn call(line: &str) -> CommandResult {
@@ -157,6 +158,8 @@ fn a_stop_holds_against_an_autoscaler() {
         "{at} create deployment web --image coracle.local/hello"
     ))
     .must();
+    call(&format!("{at} set env deployment/web A=1")).must();
+    call(&format!("{at} rollout status deployment/web")).must();
     call(&format!("{at} autoscale deployment web --min 2 --max 3")).must();
     node.wait_for(
         "operation-autoscaler",
@@ -181,6 +184,7 @@ fn a_stop_holds_against_an_autoscaler() {
         "0"
     );
 
+    call("app undo operation-autoscaler web").must();
     call("app start operation-autoscaler").must();
     assert_eq!(
         node.value(
@@ -191,4 +195,41 @@ fn a_stop_holds_against_an_autoscaler() {
         "2"
     );
     call("app restart operation-autoscaler nobody").must_fail_with("has no workload nobody");
+}
+
+fn a_deletion_yields_only_to_those_who_may_and_spares_data_in_use() {
+    let project = Project::up("operation-late");
+    for line in [
+        "create deployment other --image coracle.local/hello",
+        "create role other --verb patch --resource deployments --resource-name other",
+        "create rolebinding other --role other --user ann",
+        "create rolebinding view --clusterrole view --user ann",
+    ] {
+        call(&format!("-n operation-late {line}")).must();
+    }
+    call(&project.line("exec db touch /data/rows")).must();
+
+    // An order without steps is not one for all workloads.
+    let (mut stop, _) = project.begin("stop web");
+    call("app start operation-late other").must();
+    project.release();
+    assert!(stop.0.wait().expect("end").success());
+    call(&project.line("start")).must();
+
+    let (command, id) = project.begin("down -v");
+    drop(command);
+    call("app restart operation-late other --as ann").must_fail_with("another user's removal");
+    shared().apply(
+        &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "reader", "namespace": project.name}, "spec": {
+            "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}],
+            "containers": [{"name": "c", "image": "coracle.local/hello", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}],
+        }})
+        .to_string(),
+    );
+    project.release();
+    call(&format!("operation follow {id}")).must_fail_with("so its data stays");
+
+    call(&project.line("up --wait")).must();
+    call(&project.line("exec db ls /data/rows")).must();
+    call("delete namespace operation-late --wait=false").must();
 }

@@ -13,6 +13,7 @@ pub struct Operation {
     pub scope: BTreeSet<String>,
     /// A later order for the same parts is refused. Otherwise that cancels this one.
     pub is_exclusive: bool,
+    pub deletes_data: bool,
     pub user: String,
     pub state: State,
     /// When it was ordered or has ended, in Unix seconds of the cluster time.

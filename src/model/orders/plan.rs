@@ -31,6 +31,7 @@ pub struct Header {
     pub scope: BTreeSet<String>,
     /// A later order for the same parts is refused. Otherwise that cancels this one.
     pub is_exclusive: bool,
+    pub deletes_data: bool,
     /// Those of its steps. They also let another user watch and cancel it.
     pub rights: BTreeSet<Right>,
 }

@@ -1,7 +1,7 @@
 //! Deletes a removed project's volumes, and its claim and namespace if nothing else is in them.
 
 use crate::helper_pod::{MOUNT_PATH, pod_spec};
-use crate::project::{Project, if_allowed, name_of};
+use crate::project::{Project, if_allowed, label, name_of};
 use anyhow::{Context, ensure};
 use coracle_client::object_path;
 use coracle_compose::names::relative_source;
@@ -11,14 +11,17 @@ use coracle_kubelet::compose_claim::down::{DELETE_VOLUMES, ONLY_BESIDE_DATA, Rem
 use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_orders::progress::Progress;
 use coracle_records::compose;
-use coracle_restores::objects::{CLAIM, JOB, NAMESPACE, NODE, POD, POLL, VOLUME};
+use coracle_restores::objects::{CLAIM, JOB, NAMESPACE, NODE, POD, POLL, VOLUME, is_terminating};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-const JOB_NAME: &str = "compose-delete-volumes";
+/// The label `app` of the Jobs.
+const JOB_APP: &str = "compose-delete-volumes";
+/// A Job that a snapshot brings back, or a node after its absence, must not delete newer data.
+const JOB_DEADLINE_SECONDS: u32 = 600;
 /// For the Job's start, and for each deletion.
 const STEP_TIMEOUT: Duration = Duration::from_mins(1);
 const OTHER_DATA: &str = "other data";
@@ -34,8 +37,11 @@ pub struct Deletion {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Extent {
-    /// Only these paths in the claim.
-    Paths(Vec<String>),
+    /// Only these paths in the claim, which belonged to these Deployments.
+    Paths {
+        paths: Vec<String>,
+        deployments: Vec<String>,
+    },
     /// The whole claim, or only these paths if it has other data. Unchanged copies of `sources` are no data.
     Volumes {
         paths: Vec<String>,
@@ -45,23 +51,38 @@ pub enum Extent {
     Claim { binds: bool },
 }
 
-impl Deletion {
-    pub async fn run(&self, project: &Project, progress: &Progress) -> Result<(), anyhow::Error> {
-        let found = project.objects().find(CLAIM, compose::CLAIM).await?;
-        let uid = found.as_ref().map(|claim| text(claim, "/metadata/uid"));
-        ensure!(
-            self.claim.is_none() || uid.is_none() || uid == self.claim.as_deref(),
-            "the project has got a new claim meanwhile, so no data was deleted"
-        );
+/// One attempt at a [`Deletion`].
+struct Deleting<'a> {
+    deletion: &'a Deletion,
+    project: &'a Project,
+    job: String,
+}
 
+fn job_name(run: &str) -> String {
+    format!("{JOB_APP}-{run}")
+}
+
+impl Deletion {
+    /// `run` tells its Job from those of other operations.
+    pub async fn run(
+        &self,
+        project: &Project,
+        progress: &Progress,
+        run: &str,
+    ) -> Result<(), anyhow::Error> {
+        let deleting = Deleting {
+            deletion: self,
+            project,
+            job: job_name(run),
+        };
         let wants_all_gone = match &self.extent {
-            Extent::Paths(paths) => return run_job(project, None, paths).await.map(drop),
+            Extent::Paths { paths, .. } => return deleting.run_job(None, paths).await.map(drop),
             Extent::Claim { binds } => *binds,
             Extent::Volumes { paths, sources } => {
                 let other_data = if let Some(known) = progress.recall(OTHER_DATA)? {
                     known
                 } else {
-                    let found = delete_volumes(project, paths, sources).await?;
+                    let found = deleting.delete_volumes(paths, sources).await?;
                     progress.remember(OTHER_DATA, &found).await;
                     found
                 };
@@ -78,83 +99,134 @@ impl Deletion {
         };
 
         if self.claim.is_some() {
+            deleting.ensure_unused().await?;
             delete_claim(project, progress).await?;
             name_kept_volumes(project, progress, wants_all_gone).await?;
         }
+        deleting.ensure_unused().await?;
         delete_namespace(project, progress).await
     }
 }
 
-/// Returns a file that may exist only in the claim. Without one, the volumes stay, because they go with the claim.
-async fn delete_volumes(
-    project: &Project,
-    paths: &[String],
-    sources: &BTreeSet<String>,
-) -> Result<Option<String>, anyhow::Error> {
-    let path = match run_job(project, Some(ONLY_BESIDE_DATA), paths).await? {
-        Remainder::Data(path) => Some(path),
-        Remainder::Copies(copies) => {
-            let last_copy = copies.into_iter().find(|path| !sources.contains(path));
-            if last_copy.is_some() {
-                run_job(project, None, paths).await?;
-            }
-            last_copy
-        }
-    };
-    Ok(path.map(|path| relative_source(&path).unwrap_or(path)))
-}
-
-async fn run_job(
-    project: &Project,
-    option: Option<&str>,
-    paths: &[String],
-) -> Result<Remainder, anyhow::Error> {
-    let mut step = vec![DELETE_VOLUMES, MOUNT_PATH];
-    step.extend(option);
-    step.extend(paths.iter().map(String::as_str));
-    let mut pod = pod_spec(compose::CLAIM, &step);
-    pod.set("terminationGracePeriodSeconds", 1);
-    let job = json!({
-        "apiVersion": "batch/v1",
-        "kind": "Job",
-        "metadata": {"name": JOB_NAME},
-        "spec": {"backoffLimit": 0, "template": {"spec": pod}},
-    });
-
-    let objects = project.objects();
-    let running = async {
-        end_job(project).await?;
-        let job = objects.create(JOB, &job).await?;
-        await_start(project).await?;
-        let log = objects.finish(&job).await?;
-        end_job(project).await?;
-        Ok::<_, anyhow::Error>(serde_json::from_str(
-            log.lines().last().unwrap_or_default(),
-        )?)
-    };
-    running.await.context("cannot delete the volumes")
-}
-
-async fn await_start(project: &Project) -> Result<(), anyhow::Error> {
-    let began = Instant::now();
-    let selector = format!("batch.kubernetes.io/job-name={JOB_NAME}");
-    loop {
-        let pod = project.objects().list(POD, &selector).await?.pop();
-        if (pod.iter()).any(|pod| text(pod, "/status/phase") != "Pending") {
-            return Ok(());
-        }
+impl Deleting<'_> {
+    /// The order may be old, and not everybody who can start a service can see it.
+    async fn ensure_unused(&self) -> Result<(), anyhow::Error> {
+        let Deleting {
+            deletion, project, ..
+        } = self;
+        let found = project.objects().find(CLAIM, compose::CLAIM).await?;
+        let uid = found.as_ref().map(|claim| text(claim, "/metadata/uid"));
         ensure!(
-            began.elapsed() < STEP_TIMEOUT,
-            "job {JOB_NAME} does not start: see `coracle status`"
+            deletion.claim.is_none() || uid.is_none() || uid == deletion.claim.as_deref(),
+            "the project has got a new claim meanwhile, so its data stays"
         );
-        sleep(POLL).await;
+
+        let is_used = if let Extent::Paths { deployments, .. } = &deletion.extent {
+            !project.named(deployments).await?.is_empty()
+        } else {
+            let pods = project.claim_users().await?;
+            let is_other = |pod| !is_terminating(pod) && label(pod, "app") != JOB_APP;
+            pods.iter().any(is_other) || !project.workloads().await?.is_empty()
+        };
+        ensure!(
+            !is_used,
+            "somebody has started the project meanwhile, so its data stays"
+        );
+        Ok(())
+    }
+
+    /// Returns a file that may exist only in the claim. Without one, the volumes stay, because they go with the claim.
+    async fn delete_volumes(
+        &self,
+        paths: &[String],
+        sources: &BTreeSet<String>,
+    ) -> Result<Option<String>, anyhow::Error> {
+        let path = match self.run_job(Some(ONLY_BESIDE_DATA), paths).await? {
+            Remainder::Data(path) => Some(path),
+            Remainder::Copies(copies) => {
+                let last_copy = copies.into_iter().find(|path| !sources.contains(path));
+                if last_copy.is_some() {
+                    self.run_job(None, paths).await?;
+                }
+                last_copy
+            }
+        };
+        Ok(path.map(|path| relative_source(&path).unwrap_or(path)))
+    }
+
+    async fn run_job(
+        &self,
+        option: Option<&str>,
+        paths: &[String],
+    ) -> Result<Remainder, anyhow::Error> {
+        let mut step = vec![DELETE_VOLUMES, MOUNT_PATH];
+        step.extend(option);
+        step.extend(paths.iter().map(String::as_str));
+        let mut pod = pod_spec(compose::CLAIM, &step);
+        pod.set("terminationGracePeriodSeconds", 1);
+        pod.set("activeDeadlineSeconds", JOB_DEADLINE_SECONDS);
+        let labels = json!({"app": JOB_APP});
+        let job = json!({
+            "apiVersion": "batch/v1",
+            "kind": "Job",
+            "metadata": {"name": self.job, "labels": labels},
+            "spec": {
+                "backoffLimit": 0,
+                "activeDeadlineSeconds": JOB_DEADLINE_SECONDS,
+                "template": {"metadata": {"labels": labels}, "spec": pod},
+            },
+        });
+
+        let objects = self.project.objects();
+        delete_job(self.project, &self.job).await?;
+        self.ensure_unused().await?;
+        let running = async {
+            let job = objects.create(JOB, &job).await?;
+            self.await_start().await?;
+            let log = objects.finish(&job).await?;
+            delete_job(self.project, &self.job).await?;
+            Ok::<_, anyhow::Error>(serde_json::from_str(
+                log.lines().last().unwrap_or_default(),
+            )?)
+        };
+        running.await.context("cannot delete the volumes")
+    }
+
+    async fn await_start(&self) -> Result<(), anyhow::Error> {
+        let (name, began) = (&self.job, Instant::now());
+        let selector = format!("batch.kubernetes.io/job-name={name}");
+        loop {
+            let pod = self.project.objects().list(POD, &selector).await?.pop();
+            if pod.is_some_and(|pod| text(&pod, "/status/phase") != "Pending") {
+                return Ok(());
+            }
+            ensure!(
+                began.elapsed() < STEP_TIMEOUT,
+                "job {name} does not start: see `coracle status`"
+            );
+            sleep(POLL).await;
+        }
     }
 }
 
 /// A Job that started later would delete the data of the next `up`.
-pub async fn end_job(project: &Project) -> Result<(), anyhow::Error> {
-    let deleting = timeout(STEP_TIMEOUT, project.objects().delete(JOB, JOB_NAME));
-    let late = || format!("job {JOB_NAME} is still being deleted: see `coracle status`");
+pub async fn end_job(project: &Project, run: &str) -> Result<(), anyhow::Error> {
+    delete_job(project, &job_name(run)).await
+}
+
+/// Ends the Jobs that an operation has not been able to clean up.
+pub async fn end_deletion_jobs(project: &Project) -> Result<(), anyhow::Error> {
+    let selector = format!("app={JOB_APP}");
+    let jobs = if_allowed(project.objects().list(JOB, &selector).await)?;
+    for job in jobs.into_iter().flatten() {
+        delete_job(project, name_of(&job)).await?;
+    }
+    Ok(())
+}
+
+async fn delete_job(project: &Project, name: &str) -> Result<(), anyhow::Error> {
+    let deleting = timeout(STEP_TIMEOUT, project.objects().delete(JOB, name));
+    let late = || format!("job {name} is still being deleted: see `coracle status`");
     Ok(deleting.await.ok().with_context(late)??)
 }
 

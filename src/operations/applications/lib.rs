@@ -21,5 +21,6 @@ mod update;
 pub mod wait;
 pub mod workload;
 
+pub use data::end_deletion_jobs;
 pub use plan::{offers, plan};
 pub use task::Task;

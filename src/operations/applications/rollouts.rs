@@ -119,7 +119,14 @@ impl Target {
         let wanted = all.iter().find(|found| name_of(&found.object) == revision);
         let wanted = wanted.context("its earlier revision was deleted meanwhile")?;
 
-        let (how, patch) = revisions::rollback(kind, &object, wanted);
+        // kubectl also takes a Deployment's annotations back, but they have its stop, its role and its owner.
+        let (how, patch) = if self.kind == WorkloadKind::Deployment {
+            let template = revisions::without_hash(&wanted.template);
+            let patch = json!([{"op": "replace", "path": "/spec/template", "value": template}]);
+            (PatchType::Json, patch)
+        } else {
+            revisions::rollback(kind, &object, wanted)
+        };
         self.patch(project, how, &patch).await
     }
 }

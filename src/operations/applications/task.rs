@@ -87,11 +87,15 @@ impl Task {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<(), anyhow::Error>> {
         Box::pin(async move {
-            if (self.steps.iter()).any(|step| matches!(step, Step::DeleteData(_))) {
-                data::end_job(&self.project(client, progress).await?).await?;
+            if self.deletes_data() {
+                data::end_job(&self.project(client, progress).await?, &self.run).await?;
             }
             Ok(())
         })
+    }
+
+    pub(crate) fn deletes_data(&self) -> bool {
+        (self.steps.iter()).any(|step| matches!(step, Step::DeleteData(_)))
     }
 
     async fn project(
@@ -165,7 +169,7 @@ impl Task {
                 }
                 Ok(())
             }
-            Step::DeleteData(deletion) => deletion.run(project, progress).await,
+            Step::DeleteData(deletion) => deletion.run(project, progress, &self.run).await,
             Step::Update(update) => update.run(project, progress, self).await,
             Step::ScaleDown(targets) => {
                 for target in targets {

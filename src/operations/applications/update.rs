@@ -10,7 +10,8 @@ use crate::{Task, lifecycle};
 use anyhow::{Context, ensure};
 use coracle_image::{Image, Reference};
 use coracle_object::conditions::has_condition;
-use coracle_object::json_fields::{Fields, map, text};
+use coracle_object::json_fields::{Fields, text};
+use coracle_object::selector::LabelSelector;
 use coracle_orders::progress::Progress;
 use coracle_restores::objects::{NODE, POD, is_terminating};
 use serde::{Deserialize, Serialize};
@@ -43,13 +44,10 @@ struct Running {
 }
 
 impl Running {
-    fn new(object: Value, all: &[Value]) -> Running {
-        let selector = map(&object, "/spec/selector/matchLabels");
-        let is_selected = |pod: &&Value| {
-            let has =
-                |(key, value): (&String, &Value)| pod.field(["metadata", "labels", key]) == value;
-            !selector.is_empty() && selector.iter().all(has)
-        };
+    fn new(object: Value, all: &[Value]) -> Result<Running, anyhow::Error> {
+        let selector = LabelSelector::from_json(object.field(["spec", "selector"]));
+        let selector = selector.map_err(anyhow::Error::msg)?;
+        let is_selected = |pod: &&Value| selector.matches_object(pod);
         let is_active = |pod: &&Value| {
             !is_finished(pod) && !is_terminating(pod) && !text(pod, "/spec/nodeName").is_empty()
         };
@@ -59,7 +57,7 @@ impl Running {
             .filter(is_active)
             .cloned()
             .collect();
-        Running { object, pods }
+        Ok(Running { object, pods })
     }
 
     fn pods_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a Value> {
@@ -119,13 +117,11 @@ impl Update {
         let deployments: Vec<Value> = services.into_iter().map(|one| one.deployment).collect();
         let mut all = Vec::new();
         for target in &self.others {
-            all.push(Running::new(target.read(project).await?, &pods));
+            all.push(Running::new(target.read(project).await?, &pods)?);
         }
-        all.extend(
-            deployments
-                .iter()
-                .map(|one| Running::new(one.clone(), &pods)),
-        );
+        for deployment in &deployments {
+            all.push(Running::new(deployment.clone(), &pods)?);
+        }
 
         let home = match deployments.as_slice() {
             [] => None,

@@ -71,16 +71,17 @@ impl Driver<'_> {
         let Record {
             request, status, ..
         } = &self.record;
-        if generation_id(self.own).await? != request.generation {
-            let failure = Failure::new("the cluster has been restored or recovered meanwhile");
-            return self.end(State::Failed, Some(failure)).await;
-        }
-        if status.state == State::Waiting && !self.begin().await? {
+        let is_restored = generation_id(self.own).await? != request.generation;
+        if !is_restored && status.state == State::Waiting && !self.begin().await? {
             return Ok(());
         }
 
         let (state, failure) = match status.failure.clone() {
             Some(failure) => (status.state, failure),
+            None if is_restored => {
+                let failure = Failure::new("the cluster has been restored or recovered meanwhile");
+                (State::Running, failure)
+            }
             None => match self
                 .while_storing(State::Running, None, self.work())
                 .await?

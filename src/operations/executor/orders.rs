@@ -9,12 +9,14 @@ use coracle_client::Client;
 use coracle_orders::application::Verb;
 use coracle_orders::plan::{Header, Plan};
 use coracle_orders::{Operation, Order, Preview, State, Submission};
+use std::collections::BTreeMap;
 
 /// Each holds its task in the leader's memory, and polls the API.
 const OPEN_MAX: usize = 64;
 const OPEN_PER_USER_MAX: usize = 32;
-/// The records whose clients have gone. Nothing else would remove them.
-const ENDED_MAX: usize = 32;
+/// The records whose clients have gone. One user's do not displace another's.
+const ENDED_PER_USER_MAX: usize = 32;
+const ENDED_MAX: usize = 256;
 /// An ended record stays at least this long, for a client that comes back from an outage.
 const KEPT_SECONDS: i64 = 600;
 
@@ -53,7 +55,8 @@ impl<'a> Orders<'a> {
 
     pub async fn preview(&mut self, order: &Order) -> Result<Preview, Error> {
         let mut plan = self.plan(order).await?;
-        for earlier in replaced_by(&plan.header, &self.records().await?)? {
+        let records = self.records().await?;
+        for earlier in self.replaced_by(&plan.header, &records).await? {
             let title = &earlier.request.header.title;
             let note = format!("This cancels the {title}, which has not ended.");
             plan.preview.notes.push(note);
@@ -80,7 +83,7 @@ impl<'a> Orders<'a> {
         }
 
         let records = self.records().await?;
-        let replaced = replaced_by(&plan.header, &records)?;
+        let replaced = self.replaced_by(&plan.header, &records).await?;
         // Whatever fills the limit can still be stopped.
         if replaced.is_empty() {
             check_limits(&records, self.user)?;
@@ -103,6 +106,34 @@ impl<'a> Orders<'a> {
             replaces: replaced.iter().map(|record| record.id.clone()).collect(),
         };
         Ok(Record::create(self.own, &request).await?.operation())
+    }
+
+    /// The open operations that this one cancels.
+    async fn replaced_by<'r>(
+        &mut self,
+        header: &Header,
+        records: &'r [Record],
+    ) -> Result<Vec<&'r Record>, Error> {
+        let mut replaced = Vec::new();
+        for record in records {
+            let earlier = &record.request.header;
+            let runs_beside = !earlier.is_exclusive
+                && earlier.title == header.title
+                && record.cancellation.is_none();
+            if record.has_ended() || !overlaps(header, record) || runs_beside {
+                continue;
+            }
+
+            if !self.may_see(record).await? {
+                let refusal = format!("another user's {} has not ended", earlier.title);
+                return Err(Error::Refused(refusal));
+            }
+            if earlier.is_exclusive {
+                return Err(Error::Refused(record.operation().refusal()));
+            }
+            replaced.push(record);
+        }
+        Ok(replaced)
     }
 
     async fn may_see(&mut self, record: &Record) -> Result<bool, Error> {
@@ -160,24 +191,6 @@ fn overlaps(header: &Header, record: &Record) -> bool {
     (record.operation()).concerns(&header.subject, &header.scope)
 }
 
-/// The open operations that this one cancels.
-fn replaced_by<'r>(header: &Header, records: &'r [Record]) -> Result<Vec<&'r Record>, Error> {
-    let mut replaced = Vec::new();
-    for record in records {
-        let earlier = &record.request.header;
-        if record.has_ended() || !overlaps(header, record) {
-            continue;
-        }
-        if earlier.is_exclusive {
-            return Err(Error::Refused(record.operation().refusal()));
-        }
-        if earlier.title != header.title || record.cancellation.is_some() {
-            replaced.push(record);
-        }
-    }
-    Ok(replaced)
-}
-
 fn check_limits(records: &[Record], user: &User) -> Result<(), Error> {
     let open = || records.iter().filter(|record| !record.has_ended());
     let own = open().filter(|record| record.request.user.name == user.name);
@@ -191,12 +204,25 @@ fn check_limits(records: &[Record], user: &User) -> Result<(), Error> {
 
 /// The ended records that a new order makes obsolete, and those beyond the limit.
 fn outdated<'r>(header: &Header, records: &'r [Record], now: i64) -> Vec<&'r Record> {
-    let newest_first = records.iter().rev().filter(|record| record.has_ended());
-    let is_outdated = |(index, record): &(usize, &Record)| {
+    let mut ended: Vec<&Record> = records
+        .iter()
+        .rev()
+        .filter(|record| record.has_ended())
+        .collect();
+    // Failures are kept first, and then the newest.
+    ended.sort_by_key(|record| record.status.state != State::Failed);
+
+    let mut kept: BTreeMap<&str, usize> = BTreeMap::new();
+    ended.retain(|record| {
         let age = now - record.status.ended.unwrap_or_default();
         let is_obsolete = record.status.state != State::Failed || overlaps(header, record);
-        *index >= ENDED_MAX || is_obsolete && age >= KEPT_SECONDS
-    };
-    let outdated = newest_first.enumerate().filter(is_outdated);
-    outdated.map(|(_, record)| record).collect()
+        let is_full = kept.values().sum::<usize>() >= ENDED_MAX;
+        let own = kept.entry(&record.request.user.name).or_default();
+
+        let is_outdated =
+            is_full || *own >= ENDED_PER_USER_MAX || is_obsolete && age >= KEPT_SECONDS;
+        *own += usize::from(!is_outdated);
+        is_outdated
+    });
+    ended
 }

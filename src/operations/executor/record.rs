@@ -171,6 +171,7 @@ impl Record {
             subject: header.subject.clone(),
             scope: header.scope.clone(),
             is_exclusive: header.is_exclusive,
+            deletes_data: header.deletes_data,
             user: self.request.user.name.clone(),
             state: if is_cancelling {
                 State::Cancelling

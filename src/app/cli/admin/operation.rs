@@ -11,13 +11,11 @@ use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_kubectl::print::table;
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};
-use coracle_orders::{
-    Failure, Operation, Order, PATH, PREVIEW_PATH, Preview, State, Subject, Submission,
-};
+use coracle_orders::{Failure, Operation, Order, PATH, PREVIEW_PATH, Preview, State, Submission};
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -236,11 +234,10 @@ impl Previewed<'_> {
     }
 }
 
-/// Cancels the operations for these parts, and returns when they have ended. A server of 0.4.0 has none.
+/// Cancels these operations, and returns when they have ended. A server of 0.4.0 has none.
 pub async fn cancel_all(
     session: &Session,
-    subject: &Subject,
-    scope: &BTreeSet<String>,
+    is_meant: impl Fn(&Operation) -> bool,
 ) -> Result<(), anyhow::Error> {
     let client = &session.client;
     let operations = match list(client).await {
@@ -248,7 +245,7 @@ pub async fn cancel_all(
         listed => listed?,
     };
 
-    for operation in operations.iter().filter(|one| one.concerns(subject, scope)) {
+    for operation in operations.iter().filter(|one| is_meant(one)) {
         if operation.state.has_ended() {
             continue;
         }

@@ -74,25 +74,26 @@ pub fn plan<'a>(
             return Err(obstacle);
         }
 
-        let Project { name, .. } = application.project;
-        let header = Header {
-            title: format!("{} of {}", noun(order.verb), order.namespace),
-            subject: Subject::application(&order.namespace),
-            scope: if order.names.is_empty() {
-                BTreeSet::new()
-            } else {
-                draft.scope
-            },
-            is_exclusive: false,
-            rights: rights::of(&draft.steps, &order.namespace),
-        };
+        // An empty scope means all, also if the named workloads need no step.
+        let mut scope = BTreeSet::new();
+        if !order.names.is_empty() {
+            scope.extend(draft.scope.into_iter().chain(order.names.iter().cloned()));
+        }
         let task = Task {
             namespace: order.namespace.clone(),
-            project: name,
+            project: application.project.name,
             grace_seconds: order.grace_seconds,
             run: new_run(),
             time: coracle_object::clock::now(),
             steps: draft.steps,
+        };
+        let header = Header {
+            title: format!("{} of {}", noun(order.verb), order.namespace),
+            subject: Subject::application(&order.namespace),
+            scope,
+            is_exclusive: false,
+            deletes_data: task.deletes_data(),
+            rights: rights::of(&task.steps, &order.namespace),
         };
         Ok(Plan {
             header,

@@ -202,9 +202,13 @@ pub(super) async fn prune(selection: &Selection<'_>) -> Result<Draft, anyhow::Er
         warning.push_str(" with their volumes without a name");
         if let Some(claim) = own_claim(project).await?.filter(has_volume) {
             ensure_reachable(project, &claim).await?;
-            draft
-                .steps
-                .push(deletion(Some(&claim), Extent::Paths(paths)));
+            draft.steps.push(deletion(
+                Some(&claim),
+                Extent::Paths {
+                    paths,
+                    deployments: names(&removed),
+                },
+            ));
         }
     }
     draft.preview.warnings.push(warning + ".");

@@ -12,12 +12,16 @@ type Needs = &'static [(&'static str, &'static str)];
 const SCALE: Needs = &[("patch", "deployments.apps"), ("patch", "pods")];
 const DELETE_PODS: Needs = &[("delete", "pods")];
 const PRUNE: Needs = &[
+    ("list", "services"),
+    ("list", "secrets"),
+    ("list", "networkpolicies.networking.k8s.io"),
     ("delete", "services"),
     ("delete", "secrets"),
     ("delete", "networkpolicies.networking.k8s.io"),
 ];
 const RUN_JOB: Needs = &[
     ("create", "jobs.batch"),
+    ("get", "jobs.batch"),
     ("delete", "jobs.batch"),
     ("get", "pods/log"),
 ];
@@ -34,14 +38,16 @@ pub fn of(steps: &[Step], namespace: &str) -> BTreeSet<Right> {
     for step in steps {
         match step {
             Step::Stop(_) | Step::Kill(_) | Step::Start { .. } => needs.push(SCALE),
-            Step::Restart { .. } => needs.extend([SCALE, &[("get", "pods/exec")]]),
+            Step::Restart { .. } => {
+                needs.extend([SCALE, &[("get", "pods/exec"), ("create", "pods/exec")]])
+            }
             Step::RemoveOneOffs => needs.push(DELETE_PODS),
             Step::Remove(_) => {
                 needs.extend([SCALE, DELETE_PODS, PRUNE, &[("delete", "deployments.apps")]]);
             }
             Step::Prune => needs.push(PRUNE),
             Step::DeleteData(deletion) => match deletion.extent {
-                Extent::Paths(_) => needs.push(RUN_JOB),
+                Extent::Paths { .. } => needs.push(RUN_JOB),
                 Extent::Volumes { .. } => needs.extend([RUN_JOB, DELETE_CLAIM]),
                 Extent::Claim { .. } => needs.push(DELETE_CLAIM),
             },

@@ -139,7 +139,9 @@ impl<'a> Selection<'a> {
     pub fn with_dependencies(&self, roots: &[&Workload]) -> Vec<&'a Workload> {
         let mut names: Vec<&str> = roots.iter().map(|workload| workload.name()).collect();
         let mut needed = Vec::new();
-        for workload in dependants_first(&self.application.services).concat() {
+        // Backwards within a wave, so that the result is in the order of names.
+        let waves = dependants_first(&self.application.services).into_iter();
+        for workload in waves.flat_map(|wave| wave.into_iter().rev()) {
             if names.contains(&workload.name()) {
                 names.extend(workload.dependencies());
                 needed.push(workload);

@@ -55,6 +55,7 @@ pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
         "no service mounts {0} from the project's claim: add `--claim-path {0}`",
         args.target
     );
+    super::orders::end_deletions(&plan.deployed).await?;
     ensure_stopped(&plan.deployed).await?;
     args.source
         .metadata()

@@ -4,17 +4,20 @@ use super::context::names_in;
 use super::deployed::Deployed;
 use super::options::{Remembered, TranslateArgs};
 use crate::admin::operation;
+use coracle_applications::end_deletion_jobs;
+use coracle_applications::lifecycle::finish_stops;
 use coracle_applications::workload::Workload;
 use coracle_compose::Project;
-use coracle_compose::names::{volume_name, volume_path};
+use coracle_compose::names::{object_name, volume_name, volume_path};
 use coracle_compose::translate::{BindMode, relative_binds};
 use coracle_object::json_fields::{Fields, text};
+use coracle_orders::Subject;
 use coracle_orders::application::{Compose, File, Order, Verb};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Of the sources' paths, so that the order has room for them. The copies of further files count as data, and stay.
-const SOURCES_BYTES_MAX: usize = 256 << 10;
+/// Of the sources' paths, so that the order has room for them.
+const SOURCES_BYTES_MAX: usize = 384 << 10;
 
 /// The project's name is added to `options`, and so is its file unless they have one.
 pub fn order(deployed: &Deployed, verb: Verb, services: &[String], mut options: Compose) -> Order {
@@ -49,6 +52,40 @@ pub fn for_workloads(deployed: &Deployed, verb: Verb, workloads: &[Workload]) ->
         .cloned()
         .collect();
     (!services.is_empty()).then(|| order(deployed, verb, &services, Compose::default()))
+}
+
+/// The last word counts, so an operation that still stops or removes the `selected` services ends here.
+pub async fn take_over(
+    deployed: &Deployed,
+    named: &[String],
+    selected: &[String],
+) -> Result<(), anyhow::Error> {
+    let mut workloads = deployed.workloads().await?;
+    workloads.retain(|workload| {
+        named.is_empty() || workload.services().any(|name| selected.contains(name))
+    });
+    let names: Vec<&str> = workloads.iter().map(Workload::name).collect();
+
+    // A removal may have deleted their Deployments already.
+    let mut scope = BTreeSet::new();
+    if !named.is_empty() {
+        scope.extend(names.iter().map(|name| (*name).to_owned()));
+        scope.extend(selected.iter().map(|service| object_name(service)));
+    }
+    let subject = Subject::application(&deployed.namespace_name);
+    operation::cancel_all(&deployed.session, |other| other.concerns(&subject, &scope)).await?;
+    end_deletions(deployed).await?;
+    finish_stops(deployed, &names).await
+}
+
+/// Call it before anything writes to the project's claim.
+pub async fn end_deletions(deployed: &Deployed) -> Result<(), anyhow::Error> {
+    let subject = Subject::application(&deployed.namespace_name);
+    operation::cancel_all(&deployed.session, |other| {
+        other.deletes_data && other.subject == subject
+    })
+    .await?;
+    end_deletion_jobs(deployed).await
 }
 
 pub fn file(project: &Project) -> File {
@@ -104,9 +141,11 @@ pub fn sources(deployed: &Deployed, project: &Project) -> Result<BTreeSet<String
             let path = path.display().to_string();
 
             bytes += path.len() + 3;
-            if bytes > SOURCES_BYTES_MAX {
-                return Ok(sources);
-            }
+            anyhow::ensure!(
+                bytes <= SOURCES_BYTES_MAX,
+                "the copied binds have too many files to tell their copies from data, so nothing was changed: \
+                 --binds deletes the whole claim, which can be brought back for seven days"
+            );
             sources.insert(path);
         }
     }

@@ -228,6 +228,7 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
     );
     hidden_programs::check(&plan, &one_off.others, &[], &[]).await?;
     check_node(deployed, settings.deployment, &one_off).await?;
+    super::orders::end_deletions(deployed).await?;
     restore::finish(deployed, &context.client.data_dir).await?;
     plan.create_claim().await?;
     eprint!("{}", plan.changed_settings()?.unwrap_or_default());

@@ -4,7 +4,7 @@ mod apply;
 
 use super::changes::Changes;
 use super::context::{Context, names_in, warn};
-use super::deployed::{Deployed, is_selected, name_of};
+use super::deployed::{is_selected, name_of};
 use super::logs::{LogsArgs, PrefixArgs};
 use super::node_images::{self, ensure_image};
 use super::options::TranslateArgs;
@@ -12,12 +12,11 @@ use super::plan::{Plan, Purpose};
 use super::refused_flags::RefusedFlags;
 use super::wait::{self, Goal};
 use super::{backups, hidden_programs, orders, ports, restore};
+use crate::admin::confirm;
 use crate::admin::interrupts::Interrupts;
 use crate::admin::up::stop_signals::StopSignals;
-use crate::admin::{confirm, operation};
 use anyhow::ensure;
 use coracle_applications::images::project_node;
-use coracle_applications::lifecycle::finish_stops;
 use coracle_applications::workload::{Container, Workload};
 use coracle_compose::Project;
 use coracle_compose::names::is_bind_path;
@@ -29,10 +28,8 @@ use coracle_kubectl::connect::timeout_error;
 use coracle_manifests::compose::node_check::covered_files;
 use coracle_object::clock;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
-use coracle_orders::Subject;
 use coracle_orders::application::Verb;
 use jiff::Timestamp;
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -154,8 +151,10 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     if !args.create.dry_run {
         restore::finish(&plan.deployed, &context.client.data_dir).await?;
     }
-    if purpose == Purpose::Up && !args.create.dry_run {
-        take_over(&plan.deployed, &args.create.services, &selected).await?;
+    match purpose {
+        _ if args.create.dry_run => {}
+        Purpose::Up => orders::take_over(&plan.deployed, &args.create.services, &selected).await?,
+        _ => orders::end_deletions(&plan.deployed).await?,
     }
     let live = plan.deployed.workloads().await?;
 
@@ -228,33 +227,6 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     Box::pin(up.attach(began)).await
-}
-
-/// The last word counts, so an operation that still stops or removes the `selected` services ends here.
-async fn take_over(
-    deployed: &Deployed,
-    named: &[String],
-    selected: &[String],
-) -> Result<(), anyhow::Error> {
-    let mut workloads = deployed.workloads().await?;
-    workloads.retain(|workload| {
-        named.is_empty() || workload.services().any(|name| selected.contains(name))
-    });
-    let names: Vec<&str> = workloads.iter().map(Workload::name).collect();
-
-    // An empty scope would mean all, also if these services are new.
-    let mut scope = BTreeSet::new();
-    if !named.is_empty() {
-        scope.extend(
-            names
-                .iter()
-                .map(|name| (*name).to_owned())
-                .chain(selected.iter().cloned()),
-        );
-    }
-    let subject = Subject::application(&deployed.namespace_name);
-    operation::cancel_all(&deployed.session, &subject, &scope).await?;
-    finish_stops(deployed, &names).await
 }
 
 /// Returns the whole project, because a service's objects also depend on the others, and these services with their dependencies.
