@@ -1,9 +1,10 @@
 //! Table cells of pods. The STATUS logic follows upstream's `printPod` (`pkg/printers/internalversion`).
 
 use coracle_object::conditions::has_condition;
-use coracle_object::json_fields::{boolean, integer, list, present, text};
+use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::pod::ContainerSpec;
 use coracle_object::time;
+use coracle_records::compose_control::STOP;
 use serde_json::{Value, json};
 
 /// The values of READY, STATUS and RESTARTS.
@@ -111,6 +112,10 @@ pub fn summary(pod: &Value) -> Summary {
         }
     }
 
+    // A stopped Compose service keeps its pod for the log, and usually ends on the signal.
+    if phase == "Failed" && pod.field(["metadata", "annotations", STOP]).is_string() {
+        reason = "Stopped".into();
+    }
     if present(pod, "/metadata/deletionTimestamp") {
         if text(pod, "/status/reason") == "NodeLost" {
             reason = "Unknown".into();
