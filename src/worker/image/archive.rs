@@ -48,6 +48,17 @@ fn invalid_archive(why: impl std::fmt::Display) -> ImageError {
     }
 }
 
+/// The tar crate quotes a header that it cannot parse, whatever its bytes are.
+fn invalid_header(error: &io::Error) -> ImageError {
+    let message = innermost_message(error);
+    let is_text = |letter: char| !letter.is_control() && letter != char::REPLACEMENT_CHARACTER;
+    if message.chars().all(is_text) {
+        invalid_archive(message)
+    } else {
+        invalid_archive("it is not a tar archive, or is damaged")
+    }
+}
+
 impl Spool {
     /// Reads the whole stream, compressed or not.
     pub fn read(tmp: &Path, stream: &mut dyn Read) -> Result<Spool, ImageError> {
@@ -65,7 +76,7 @@ impl Spool {
             .entries()
             .map_err(|error| invalid_archive(innermost_message(&error)))?;
         while let Some(entry) = limit.next(&mut entries) {
-            let mut entry = entry.map_err(|error| invalid_archive(innermost_message(&error)))?;
+            let mut entry = entry.map_err(|error| invalid_header(&error))?;
             spool.add_member(&mut entry, &mut total)?;
         }
         // Read beyond the end of the tar archive, so that gzip's checksum is verified.
