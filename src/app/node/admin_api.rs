@@ -12,6 +12,7 @@ use coracle_api::AdminApi;
 use coracle_api::status::{ApiError, json_response};
 use coracle_diagnosis::cluster::Checks;
 use coracle_diagnosis::health::{Health, PROBING};
+use coracle_diagnosis::user_status::UserStatus;
 use coracle_exposition::TextEncoder;
 use coracle_hub::channel::api::CHANNEL;
 use coracle_hub::overview::{self, Overview};
@@ -50,6 +51,7 @@ pub struct ServerAdminApi {
     members: Members,
     report: CertificatesApi,
     health: Arc<Health>,
+    user_status: Arc<UserStatus>,
     overview: Arc<Overview>,
     operation_permits: Arc<Semaphore>,
     apply: ApplyApi,
@@ -79,6 +81,7 @@ impl ServerAdminApi {
             members,
             report,
             health,
+            user_status: Arc::default(),
             overview,
             operation_permits: Arc::new(Semaphore::new(OPERATIONS_MAX)),
         }
@@ -102,6 +105,13 @@ impl AdminApi for ServerAdminApi {
                 .clone()
                 .answer(self.clients.of_user.clone(), request);
             return Box::pin(async { answer.await.unwrap_or_else(ApiError::into_response) });
+        }
+        if request.uri().path().starts_with(super::user_status::PREFIX) {
+            let (client_of, status) = (self.clients.of_user.clone(), self.user_status.clone());
+            return Box::pin(async move {
+                let answer = super::user_status::answer(&client_of, &status, request).await;
+                answer.unwrap_or_else(ApiError::into_response)
+            });
         }
 
         let (source, at_rest) = (self.source.clone(), self.at_rest.clone());

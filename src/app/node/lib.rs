@@ -32,6 +32,7 @@ mod transport;
 mod upgrade;
 mod upgrade_blockers;
 mod user_client;
+mod user_status;
 mod witness;
 
 use coracle_client::Client;

@@ -23,6 +23,20 @@ impl std::fmt::Display for Fix {
     }
 }
 
+/// The causes of a pod for which a client has its own words or remedy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PodFault {
+    ImageMissing,
+    ImageNameInvalid,
+    /// A container exits, and is restarted.
+    Crashing,
+    OutOfMemory,
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
 /// One reason why an object is not healthy. Texts are sentences without a capital and a full stop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Cause {
@@ -32,6 +46,11 @@ pub struct Cause {
     /// The original message of the node, the scheduler or the registry.
     pub message: String,
     pub fix: Vec<Fix>,
+    /// The container that a pod's cause is about.
+    #[serde(skip)]
+    pub container: Option<String>,
+    #[serde(skip)]
+    pub fault: PodFault,
 }
 
 impl Cause {
@@ -41,7 +60,19 @@ impl Cause {
             because: Vec::new(),
             message: String::new(),
             fix: Vec::new(),
+            container: None,
+            fault: PodFault::Other,
         }
+    }
+
+    pub fn in_container(mut self, name: &str) -> Cause {
+        self.container = Some(name.to_owned());
+        self
+    }
+
+    pub fn with_fault(mut self, fault: PodFault) -> Cause {
+        self.fault = fault;
+        self
     }
 
     pub fn because(mut self, why: impl Into<String>) -> Cause {

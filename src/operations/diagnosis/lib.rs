@@ -16,7 +16,7 @@
 //! 5. [`objects`]: why an object of another kind does not.
 //! 6. [`gather`]: reads the facts from the API.
 //! 7. [`cluster`]: checks everything.
-//! 8. [`why`] and [`health`]: the reports for people and for monitoring.
+//! 8. [`why`], [`health`] and [`user_status`]: the reports for people, for monitoring, and for users with few rights.
 
 pub mod cause;
 pub mod claims;
@@ -29,4 +29,5 @@ mod pod;
 pub mod problem;
 #[cfg(test)]
 mod tests;
+pub mod user_status;
 pub mod why;

@@ -2,11 +2,12 @@
 
 use super::objects::{is_ignored, name_of};
 use crate::cause::Cause;
+use crate::pod::pod_facts::last_seen;
 use crate::problem::{Code, ObjectName, Problem, Severity};
 use coracle_client::reasons::job::final_exit_code;
 use coracle_object::conditions::condition;
 use coracle_object::cron::{Cron, local_time_zone};
-use coracle_object::json_fields::{Fields, FieldsMut, boolean, text};
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, integer, text};
 use coracle_object::storage::claim_namespace_of;
 use coracle_object::time::{age, unix_seconds};
 use coracle_records::backup_coverage::{BACKUP_IGNORES, is_cluster_schedule};
@@ -32,6 +33,9 @@ const SKEW_SECONDS: i64 = 300;
 /// Of problems that need a command for each claim, this many are listed on their own.
 const SEPARATE_PROBLEMS_MAX: usize = 3;
 const NAMED_CLAIMS_MAX: usize = 10;
+
+/// The API cuts a longer `generateName`.
+const NAME_PREFIX_CHARS_MAX: usize = 58;
 
 /// Says when a backup was made.
 pub fn backup_age(time: &str, now: i64) -> String {
@@ -133,7 +137,11 @@ fn merge(group: Vec<(Problem, String)>, subject: &str) -> Option<Problem> {
         claims.push(format!("and {} more", count - NAMED_CLAIMS_MAX));
     }
 
-    let mut first = problems.into_iter().next()?;
+    let mut problems = problems.into_iter();
+    let mut first = problems.next()?;
+    first
+        .backup_of
+        .extend(problems.flat_map(|problem| problem.backup_of));
     first.title = format!("{count} claims have the same problem. {}", first.title);
     first
         .reasons
@@ -178,23 +186,74 @@ pub fn backup_problems(
     problems.flatten().collect()
 }
 
+/// The claim that this CronJob backs up, if it is a schedule.
+pub fn claim_of(cron_job: &ObjectName, schedules: &[Value]) -> Option<ObjectName> {
+    Some(Facts::of(find(cron_job, schedules)?, &[], 0).claim_name())
+}
+
+fn find<'a>(cron_job: &ObjectName, schedules: &'a [Value]) -> Option<&'a Value> {
+    schedules
+        .iter()
+        .find(|schedule| name_of("CronJob", schedule) == *cron_job)
+}
+
+/// The schedules whose last Job could not start, with the last warning about its pod while the cluster keeps that.
+pub type Unstarted = BTreeMap<ObjectName, Option<String>>;
+
+/// `volume backup` and the leader end a backup whose pod cannot start by giving it a deadline of one second.
+pub fn is_unstarted(job: &Value, schedules: &[Value]) -> bool {
+    text(condition(job, "Failed"), "/reason") == "DeadlineExceeded"
+        && integer(job, "/spec/activeDeadlineSeconds") == 1
+        && schedules.iter().any(|schedule| owns(schedule, job))
+}
+
+/// The newest of `warnings` about a pod of this Job.
+pub fn last_warning(job: &Value, warnings: &[Value]) -> Option<String> {
+    let prefix = format!("{}-", text(job, "/metadata/name"));
+    let prefix: String = prefix.chars().take(NAME_PREFIX_CHARS_MAX).collect();
+    let newest = (warnings.iter())
+        .filter(|event| text(event, "/involvedObject/name").starts_with(&prefix))
+        .max_by_key(|event| last_seen(event))?;
+    Some(text(newest, "/message").to_owned())
+}
+
 /// Gives the failed Job of a schedule the words and the remedy of a backup.
-pub fn explain_failed_job(problem: Problem, schedules: &[Value], now: i64) -> Problem {
-    let is_its = |schedule: &&Value| problem.object == Some(name_of("CronJob", schedule));
-    let Some(schedule) = schedules.iter().find(is_its) else {
+pub fn explain_failed_job(
+    problem: Problem,
+    schedules: &[Value],
+    unstarted: &Unstarted,
+    now: i64,
+) -> Problem {
+    let schedule = problem
+        .object
+        .as_ref()
+        .and_then(|cron_job| find(cron_job, schedules));
+    let Some(schedule) = schedule else {
         return problem;
     };
 
     let facts = Facts::of(schedule, &[], now);
-    let cause = Cause::new(format!(
+    let mut cause = Cause::new(format!(
         "the last backup of claim {} has failed",
         facts.title
-    ))
-    .because(problem.title.as_str())
-    .said(&facts.last_backup())
-    .mend("make one now, which shows what fails")
-    .command(facts.command(&format!("volume backup {}", facts.claim)));
-    facts.problem(Code::JobFailed, problem.severity, cause)
+    ));
+    if let Some(warning) = unstarted.get(&name_of("CronJob", schedule)) {
+        cause = cause
+            .because("its pod could not start")
+            .mend("if the repository or a direct bind is on a disk, check that it is mounted");
+        cause.because.extend(warning.clone());
+    } else {
+        cause = cause.because(problem.title.as_str());
+    }
+
+    let cause = cause
+        .said(&facts.last_backup())
+        .mend("make one now, which shows what fails")
+        .command(facts.command(&format!("volume backup {}", facts.claim)));
+    Problem {
+        pod: problem.pod,
+        ..facts.problem(Code::JobFailed, problem.severity, cause)
+    }
 }
 
 struct Facts<'a> {
@@ -311,8 +370,19 @@ impl<'a> Facts<'a> {
         self.command(&format!("volume backup {} {options}", self.claim))
     }
 
+    fn claim_name(&self) -> ObjectName {
+        ObjectName::new(
+            "PersistentVolumeClaim",
+            claim_namespace_of(self.schedule),
+            self.claim,
+        )
+    }
+
     fn problem(&self, code: Code, severity: Severity, cause: Cause) -> Problem {
-        Problem::new(code, severity, name_of("CronJob", self.schedule), cause)
+        Problem {
+            backup_of: vec![self.claim_name()],
+            ..Problem::new(code, severity, name_of("CronJob", self.schedule), cause)
+        }
     }
 
     fn waiting(&self, wait: Wait) -> Problem {
@@ -476,6 +546,7 @@ mod tests {
             json!(explain_failed_job(
                 failed,
                 std::slice::from_ref(&schedule),
+                &Unstarted::new(),
                 0
             ))
             .to_string()
@@ -545,6 +616,7 @@ mod tests {
 
         let merged = merge_alike(schedules.iter().flat_map(overdue).collect(), &schedules);
         assert_eq!(merged.len(), 1);
+        assert_eq!(merged[0].backup_of.len(), 100);
         let text = json!(merged).to_string();
         for part in [
             "claim home/c0",

@@ -89,7 +89,7 @@ pub async fn ask(client: &Client, write: bool) -> Result<ClusterStatus, ClientEr
     timeout(ANSWER_TIMEOUT, asking).await.unwrap_or_else(late)
 }
 
-async fn has_quorum(client: &Client) -> bool {
+pub(super) async fn has_quorum(client: &Client) -> bool {
     let mut request = http::Request::default();
     *request.uri_mut() = http::Uri::from_static("/readyz?exclude=storage");
     matches!(
@@ -271,7 +271,10 @@ pub async fn collect(
     }
     let mut states = node_states(&facts);
     for node in &mut states {
-        node.ready &= !reports.is_unreachable(&node.name);
+        node.unreachable |= reports.is_unreachable(&node.name);
+        node.ready &= !node.unreachable;
+        // Raft remembers its last leader until another one is elected.
+        node.leader &= has_quorum;
     }
 
     let release = release::read(client, &mut problems, now.as_second()).await;
@@ -295,6 +298,9 @@ pub async fn collect(
         hub: None,
         in_progress,
         time: time(now),
+        namespace: None,
+        complete: is_complete(&problems),
+        forbidden: BTreeSet::new(),
         well: problems
             .iter()
             .all(|problem| problem.severity != Severity::Act),
@@ -303,9 +309,18 @@ pub async fn collect(
         nodes: states,
         volumes: objects.volumes.into_list(),
         pods: objects.pods,
+        unhealthy_pods: objects.unhealthy_pods,
         certificates_expire: certificates.as_ref().and_then(first_expiry),
         last_snapshot,
     })
+}
+
+/// Whether these are all problems that exist.
+pub(super) fn is_complete(problems: &[Problem]) -> bool {
+    let gaps = [Code::Unknown, Code::MoreProblems, Code::NoQuorum];
+    !problems
+        .iter()
+        .any(|problem| gaps.iter().any(|code| problem.code == *code))
 }
 
 /// The newer of this server's and the repository's. Other checks report an order that cannot be read.
@@ -317,21 +332,21 @@ async fn last_snapshot(client: &Client, own: Option<Value>) -> Option<String> {
 }
 
 /// What the owner has ordered, and what may therefore be missing.
-struct Excuses<'a> {
-    nodes: &'a [Value],
-    turns: &'a Maintenance,
+pub(super) struct Excuses<'a> {
+    pub nodes: &'a [Value],
+    pub turns: &'a Maintenance,
     /// All members are connected, except perhaps one that reboots.
-    has_other_members: bool,
+    pub has_other_members: bool,
 }
 
-struct Presented {
-    problems: Vec<Problem>,
-    site_problems: Vec<Problem>,
-    in_progress: Vec<Progress>,
+pub(super) struct Presented {
+    pub problems: Vec<Problem>,
+    pub site_problems: Vec<Problem>,
+    pub in_progress: Vec<Progress>,
 }
 
 /// Separates problems from progress, and makes both fit for people.
-async fn present(
+pub(super) async fn present(
     client: &Client,
     mut found: Vec<Problem>,
     excuses: Excuses<'_>,

@@ -1,6 +1,7 @@
 //! Jobs that have given up. Pure.
 
-use super::objects::{is_helm_test, is_ignored};
+use super::objects::{is_helm_test, is_ignored, name_of};
+use super::unhealthy_pods::PodSurvey;
 use crate::cause::Cause;
 use crate::objects::jobs;
 use crate::objects::object_facts::ObjectFacts;
@@ -30,6 +31,7 @@ pub fn template_hash(template: &Value) -> u64 {
 pub fn failed_jobs(
     jobs: Vec<Value>,
     templates: &BTreeMap<ObjectName, u64>,
+    pods: Option<&PodSurvey>,
     now: i64,
 ) -> Vec<Problem> {
     let mut newest: BTreeMap<ObjectName, Value> = BTreeMap::new();
@@ -62,6 +64,7 @@ pub fn failed_jobs(
         let is_of_replaced_template = templates
             .get(&name)
             .is_some_and(|present| Some(*present) != template);
+        let pod = pods.and_then(|pods| pods.failed_pod(&name_of("Job", &job)));
         let facts = ObjectFacts {
             kind_name: "job".to_owned(),
             object: job,
@@ -70,6 +73,7 @@ pub fn failed_jobs(
         };
         let cause: Cause = jobs::job(&facts).into_iter().next()?;
         Some(Problem {
+            pod,
             is_of_replaced_template,
             ..Problem::new(Code::JobFailed, severity, name, cause)
         })
@@ -100,19 +104,22 @@ mod tests {
             ("Failed", "", 1),
         ] {
             let jobs = vec![job("tidy-2", second, new), job("tidy-1", first, old)];
-            assert_eq!(failed_jobs(jobs, &BTreeMap::new(), NOW).len(), expected);
+            assert_eq!(
+                failed_jobs(jobs, &BTreeMap::new(), None, NOW).len(),
+                expected
+            );
         }
 
         let mut failed = job("tidy-1", first, "Failed");
         failed["spec"]["template"] = json!(1);
         for (present, expected) in [(1, false), (2, true)] {
             let templates = BTreeMap::from([(ObjectName::new("CronJob", "a", "tidy"), present)]);
-            let problems = failed_jobs(vec![failed.clone()], &templates, NOW);
+            let problems = failed_jobs(vec![failed.clone()], &templates, None, NOW);
             assert_eq!(problems[0].is_of_replaced_template, expected);
         }
 
         let mut ignored = job("tidy-2", second, "Failed");
         ignored["metadata"]["annotations"] = json!({"coracle.dev/ignore-health": "true"});
-        assert!(failed_jobs(vec![ignored], &BTreeMap::new(), NOW).is_empty());
+        assert!(failed_jobs(vec![ignored], &BTreeMap::new(), None, NOW).is_empty());
     }
 }

@@ -15,6 +15,7 @@ mod faults;
 mod imported_images;
 mod maintenance;
 mod manifests;
+mod namespace;
 mod node_reports;
 mod nodes;
 mod objects;
@@ -42,6 +43,7 @@ pub use backups::backup_age;
 pub use collect::{Checks, ask, collect};
 pub use coverage::{NoBackup, backup_report, read_backup_order};
 pub use manifests::listed_objects;
+pub use namespace::collect_namespace;
 pub use objects::is_ignored;
 pub use remote_agents::RemoteAgents;
 pub(crate) use routing::read_issuance;
@@ -51,6 +53,7 @@ pub use volumes::{ClaimList, Storage, VolumeState, volume_states};
 use crate::problem::{ObjectName, Problem, Severity};
 use coracle_client::ClientError;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The report of `coracle status -o json` and `/coracle/status`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -58,8 +61,16 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterStatus {
     /// When it was collected.
     pub time: String,
+    /// Present if only this namespace was judged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     /// Nobody has to act. There may still be something to watch.
     pub well: bool,
+    /// An object that is not named has no problem.
+    pub complete: bool,
+    /// What the status of a namespace has done without, because the user may not read it.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub forbidden: BTreeSet<String>,
     /// The most urgent first.
     pub problems: Vec<Problem>,
     /// Each problem of a hub's sites, which `problems` may only summarize. `None` if they could not be checked.
@@ -72,6 +83,8 @@ pub struct ClusterStatus {
     pub not_judged: Vec<String>,
     pub nodes: Vec<NodeState>,
     pub pods: PodCounts,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unhealthy_pods: Vec<UnhealthyPod>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeState>,
     /// Missing unless the cluster follows a release channel.
@@ -110,6 +123,15 @@ pub struct Progress {
     pub depends_on: Vec<ObjectName>,
 }
 
+/// A pod that has failed or is in progress. Its problem is listed under its workload.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UnhealthyPod {
+    pub name: String,
+    pub workload: ObjectName,
+    pub has_failed: bool,
+}
+
 impl ClusterStatus {
     /// The problems for which somebody must act.
     pub fn urgent(&self) -> impl Iterator<Item = &Problem> {
@@ -140,6 +162,9 @@ impl ClusterStatus {
 pub struct NodeState {
     pub name: String,
     pub ready: bool,
+    /// It does not answer. Without a quorum, its Node still says that it is ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unreachable: bool,
     pub server: bool,
     /// Counts for the quorum.
     pub voter: bool,

@@ -71,6 +71,7 @@ pub fn node_states(facts: &NodeFacts<'_>) -> Vec<NodeState> {
     let is_absent = |name| member(name).is_some_and(|member| !boolean(member, "/connected"));
     let nodes = facts.nodes.iter().map(|node| NodeState {
         ready: is_ready(node) && !is_absent(name(node)),
+        unreachable: is_absent(name(node)),
         // A server that `recover` or a restore has left behind is no member, and still no agent.
         server: node.pointer(SERVER_LABEL).is_some()
             || state(name(node), member(name(node))).server,

@@ -36,21 +36,23 @@ impl Resource {
 
     /// The path of one object, or of all.
     pub fn path(&self, object: Option<&ObjectName>) -> String {
+        let namespace = object
+            .map(|object| &*object.namespace)
+            .filter(|name| !name.is_empty());
+        self.path_of(namespace, object.map(|object| &*object.name))
+    }
+
+    /// The path of all objects, or of those in one namespace.
+    pub fn collection(&self, namespace: Option<&str>) -> String {
+        self.path_of(namespace, None)
+    }
+
+    fn path_of(&self, namespace: Option<&str>, name: Option<&str>) -> String {
         let (group, version) = self
             .api_version
             .split_once('/')
             .unwrap_or(("", &self.api_version));
-        let namespace = object
-            .map(|object| &*object.namespace)
-            .filter(|name| !name.is_empty());
-        object_path(
-            group,
-            version,
-            &self.plural,
-            namespace,
-            object.map(|object| &*object.name),
-            None,
-        )
+        object_path(group, version, &self.plural, namespace, name, None)
     }
 }
 

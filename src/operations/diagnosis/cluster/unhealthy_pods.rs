@@ -1,14 +1,14 @@
 //! Assesses each pod, and keeps a summary for each workload.
 
-use super::PodCounts;
 use super::nodes::is_ready;
 use super::objects::{assessed_cause, is_helm_test, name_of, progress};
+use super::{PodCounts, UnhealthyPod};
 use crate::cause::Cause;
 use crate::gather::gather;
 use crate::pod::containers::all_containers;
-use crate::pod::diagnose;
 use crate::pod::pod_facts::{PodFacts, ReferenceKind};
-use crate::problem::{Code, ObjectName, Problem, Severity, controller, workload_of};
+use crate::pod::{diagnose, failing_pod, was_stopped};
+use crate::problem::{Code, FailingPod, ObjectName, Problem, Severity, controller, workload_of};
 use coracle_client::Client;
 use coracle_client::reasons::scheduling::{Preemption, Unschedulable};
 use coracle_object::conditions::condition;
@@ -20,12 +20,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Workloads for which a cause is looked up. The others are still named.
 const EXPLAINED_MAX: usize = 20;
+/// Pods that the status lists by name.
+const LISTED_MAX: usize = 500;
 /// For so long, a container that was killed for its memory is mentioned.
 const KILL_SHOWN_SECONDS: i64 = 3600;
 
 #[derive(Debug, Default)]
 pub struct PodSurvey {
     pub counts: PodCounts,
+    pub listed: Vec<UnhealthyPod>,
+    /// For each Job, its newest failed pod and when that was created.
+    failed_runs: BTreeMap<ObjectName, (String, FailingPod)>,
     down_nodes: BTreeSet<String>,
     /// By workload. Pods that are being deleted also count for their Namespace.
     summaries: BTreeMap<ObjectName, Pods>,
@@ -94,6 +99,7 @@ impl PodSurvey {
     pub fn add(&mut self, pod: &Value, now: i64) {
         match text(pod, "/status/phase") {
             "Running" => self.counts.running += 1,
+            "Failed" if was_stopped(pod) => {}
             "Failed" => self.counts.failed += 1,
             "Succeeded" => {}
             _ => self.counts.pending += 1,
@@ -121,6 +127,17 @@ impl PodSurvey {
                 .add(pod, &assessment, now);
         }
 
+        if !assessment.is_current() && self.listed.len() < LISTED_MAX {
+            self.listed.push(UnhealthyPod {
+                name: text(pod, "/metadata/name").to_owned(),
+                workload: workload.clone(),
+                has_failed: assessment.has_failed(),
+            });
+        }
+        if workload.kind == "Job" && assessment.is_final {
+            self.add_failed_run(workload.clone(), pod, now);
+        }
+
         // A controller replaces a failed pod, and fails itself if that does not help. The pod of an ended Compose service stays.
         let is_replaced =
             is_owned && assessment.is_final && text(pod, "/status/phase") != "Running";
@@ -130,6 +147,29 @@ impl PodSurvey {
         } else if !is_replaced {
             self.add_unhealthy(workload, pod, assessment);
         }
+    }
+
+    fn add_failed_run(&mut self, job: ObjectName, pod: &Value, now: i64) {
+        let created = text(pod, "/metadata/creationTimestamp");
+        let known = self.failed_runs.get(&job);
+        if known.is_some_and(|(known, _)| known.as_str() > created) {
+            return;
+        }
+
+        let facts = PodFacts {
+            pod: pod.clone(),
+            now,
+            ..PodFacts::default()
+        };
+        if let Some(cause) = diagnose(&facts).first() {
+            self.failed_runs
+                .insert(job, (created.to_owned(), failing_pod(pod, cause)));
+        }
+    }
+
+    /// The newest failed pod of a Job.
+    pub fn failed_pod(&self, job: &ObjectName) -> Option<FailingPod> {
+        self.failed_runs.get(job).map(|(_, pod)| pod.clone())
     }
 
     fn add_unhealthy(&mut self, workload: ObjectName, pod: &Value, assessment: Assessment) {
@@ -225,6 +265,9 @@ fn pods_problem(workload: &ObjectName, pods: &Unhealthy, facts: Option<&PodFacts
         pod, assessment, ..
     } = &pods.example;
     let known = facts.and_then(|facts| diagnose(facts).into_iter().next());
+    let failing = facts
+        .zip(known.as_ref())
+        .map(|(facts, cause)| failing_pod(&facts.pod, cause));
     let mut cause = known.unwrap_or_else(|| assessed_cause(pod, assessment));
     if pods.failed > 1 {
         cause.problem = format!("{} pods do not run: {}", pods.failed, cause.problem);
@@ -242,7 +285,11 @@ fn pods_problem(workload: &ObjectName, pods: &Unhealthy, facts: Option<&PodFacts
     } else {
         Severity::Watch
     };
-    Problem::new(Code::PodsNotReady, severity, workload.clone(), cause)
+    let problem = Problem {
+        pod: failing,
+        ..Problem::new(Code::PodsNotReady, severity, workload.clone(), cause)
+    };
+    problem
         .depending_on(pods.node())
         .depending_on(facts.map_or_default(prerequisites))
 }

@@ -57,6 +57,7 @@ pub fn ended_server(facts: &PodFacts) -> Option<Cause> {
             "{} exited with code 0 and does not restart",
             part.description()
         ))
+        .in_container(part.name)
         .because("its service publishes a port, so it should keep running")
         .mend("keep the program in the foreground, or give the service `restart: always`")
         .command(part.logs(facts, false)),

@@ -4,7 +4,7 @@
 use super::config::{explain_start, memory_limit_advice};
 use super::containers::Container;
 use super::pod_facts::PodFacts;
-use crate::cause::Cause;
+use crate::cause::{Cause, PodFault};
 use coracle_client::reasons::kubelet::Probe;
 use coracle_object::json_fields::{integer, text};
 use serde_json::Value;
@@ -39,6 +39,7 @@ pub fn crash_loop(facts: &PodFacts, part: &Container) -> Cause {
             "{} keeps exiting (CrashLoopBackOff)",
             part.description()
         ))
+        .with_fault(PodFault::Crashing)
         .mend("read its log")
         .command(part.logs(facts, true)),
     }
@@ -55,7 +56,16 @@ pub fn cause(facts: &PodFacts, part: &Container, end: &Value, after: AfterExit) 
         AfterExit::Restarts => format!("{who} {how} and is about to restart"),
         AfterExit::Stopped => format!("{who} {how} and does not restart"),
     };
-    let cause = explain(facts, part, end, after, Cause::new(problem)).said(text(end, "/message"));
+    let fault = match after {
+        _ if text(end, "/reason") == "OOMKilled" => PodFault::OutOfMemory,
+        AfterExit::BackOff | AfterExit::Restarts => PodFault::Crashing,
+        AfterExit::Stopped => PodFault::Other,
+    };
+
+    let cause = explain(facts, part, end, after, Cause::new(problem))
+        .said(text(end, "/message"))
+        .in_container(part.name)
+        .with_fault(fault);
     if after == AfterExit::Stopped && text(&facts.pod, "/status/phase") == "Failed" {
         return cause
             .mend("a failed pod never restarts: after the fix, delete it and create it again")

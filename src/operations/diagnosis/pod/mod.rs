@@ -9,20 +9,23 @@ mod images;
 pub mod pod_facts;
 pub mod pod_failure;
 pub mod probe_details;
+mod problem;
 mod readiness;
 mod report;
 pub mod scheduling;
 pub mod storage;
 
+pub use problem::{failing_pod, pod_problem};
 pub use report::pod_report;
 
-use super::cause::Cause;
+use super::cause::{Cause, PodFault};
 use containers::{Container, Role, all_containers};
 use coracle_client::status_texts::PULL_ADVANCES;
 use coracle_object::json_fields::{Fields, boolean, list, present, text};
 use coracle_object_status::assess;
 use coracle_object_status::compose::{has_ended, is_completed};
 use coracle_records::compose::PROJECT;
+use coracle_records::compose_control::STOP;
 use pod_facts::PodFacts;
 use serde_json::Value;
 
@@ -83,7 +86,15 @@ fn between_crashes(facts: &PodFacts) -> Option<Cause> {
 }
 
 pub fn finished(facts: &PodFacts) -> bool {
-    text(&facts.pod, "/status/phase") == "Succeeded" || is_completed(&facts.pod)
+    text(&facts.pod, "/status/phase") == "Succeeded"
+        || is_completed(&facts.pod)
+        || was_stopped(&facts.pod)
+}
+
+/// A person has stopped this pod of a Compose service, so its exit code is no failure.
+pub fn was_stopped(pod: &Value) -> bool {
+    text(pod, "/status/phase") == "Failed"
+        && pod.field(["metadata", "annotations", STOP]).is_string()
 }
 
 /// Facts worth knowing that are no problem at present.
@@ -215,7 +226,7 @@ fn containers(facts: &PodFacts) -> Vec<Cause> {
     };
     let mut causes = Vec::new();
     for part in due {
-        let mut found = container(facts, part);
+        let mut found = container(facts, part).map(|cause| cause.in_container(part.name));
         if let (Role::Init, Some(cause), true) = (part.role, found.as_mut(), blocked.is_some()) {
             cause.because.insert(
                 0,
@@ -286,7 +297,12 @@ fn waiting(facts: &PodFacts, part: &Container, reason: &str, message: &str) -> O
         | "ImageInspectError"
         | "RegistryUnavailable"
         | "SignatureValidationFailed" => {
-            let cause = images::cause(facts, part, reason, message);
+            let fault = match reason {
+                "InvalidImageName" => PodFault::ImageNameInvalid,
+                "ImageInspectError" | "SignatureValidationFailed" => PodFault::Other,
+                _ => PodFault::ImageMissing,
+            };
+            let cause = images::cause(facts, part, reason, message).with_fault(fault);
             Some(compose::with_recorded_image(facts, part, cause))
         }
         "CreateContainerConfigError" => Some(config::cause(facts, part, message)),

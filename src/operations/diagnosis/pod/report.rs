@@ -1,7 +1,7 @@
 //! The report about one pod.
 
 use super::pod_facts::PodFacts;
-use super::{finished, notes};
+use super::{finished, notes, was_stopped};
 use crate::cause::{Cause, report};
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{boolean, list, present, text};
@@ -14,6 +14,9 @@ pub fn pod_report(facts: &PodFacts, causes: &[Cause]) -> String {
 
 fn headline(facts: &PodFacts, healthy: bool) -> String {
     let pod = format!("pod/{} in namespace {}", facts.name(), facts.namespace());
+    if healthy && was_stopped(&facts.pod) {
+        return format!("{pod} was stopped, and stays for its log: nothing is wrong.");
+    }
     if healthy && finished(facts) {
         return format!("{pod} has finished successfully: nothing is wrong.");
     }

@@ -1,9 +1,11 @@
 //! One thing that is wrong, as `coracle status` and alerts show it.
 
 mod code;
+mod failing_pod;
 mod workload;
 
 pub use code::Code;
+pub use failing_pod::FailingPod;
 pub use workload::{controller, workload_of};
 
 use crate::cause::{Cause, Fix, sentence};
@@ -41,6 +43,12 @@ pub struct Problem {
     /// Objects that fail because of this problem, and are not listed on their own.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub affected: Vec<ObjectName>,
+    /// The pod that explains it best.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub pod: Option<FailingPod>,
+    /// The claims whose backups it is about. They still work, so they are not `affected`.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub backup_of: Vec<ObjectName>,
     /// A silenced problem has the severity `watch`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub silenced_until: Option<String>,
@@ -62,6 +70,9 @@ pub struct Problem {
     /// It is a failed run of a CronJob that has had another template since. It says nothing about the present one.
     #[serde(skip)]
     pub is_of_replaced_template: bool,
+    /// What a check could not read, for lack of the right.
+    #[serde(skip)]
+    pub forbidden_read: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -133,6 +144,8 @@ impl Problem {
             fix: cause.fix,
             subject: String::new(),
             affected: Vec::new(),
+            pod: None,
+            backup_of: Vec::new(),
             silenced_until: None,
             depends_on: Vec::new(),
             is_early: false,
@@ -140,6 +153,7 @@ impl Problem {
             may_be_standby: false,
             lacks_quota: false,
             is_of_replaced_template: false,
+            forbidden_read: None,
         }
     }
 
@@ -167,11 +181,14 @@ impl Problem {
     pub fn unknown(what: &str, error: &ClientError) -> Problem {
         let cause = Cause::new(format!("cannot check {what}")).said(&error.to_string());
         match error.code() {
-            Some(403) => Problem::without_object(
-                Code::Unknown,
-                Severity::Watch,
-                cause.mend("ask as a user who may read them"),
-            ),
+            Some(403) => Problem {
+                forbidden_read: Some(what.to_owned()),
+                ..Problem::without_object(
+                    Code::Unknown,
+                    Severity::Watch,
+                    cause.mend("ask as a user who may read them"),
+                )
+            },
             _ => Problem::without_object(
                 Code::Unknown,
                 Severity::Act,

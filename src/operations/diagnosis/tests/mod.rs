@@ -3,6 +3,7 @@ mod compose;
 mod config;
 mod container_exit;
 mod failed;
+mod failing_pod;
 mod images;
 mod other_objects;
 mod scheduling;

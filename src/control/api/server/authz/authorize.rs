@@ -153,6 +153,12 @@ fn acts_as_user(path: &str) -> bool {
     matches!(name.split('/').next(), Some("operations" | "apply"))
 }
 
+/// The namespace or pod whose status the admin API is asked for.
+fn judged_object(path: &str) -> Option<Target> {
+    let rest = path.strip_prefix("/coracle/status/namespaces/")?;
+    Some(Target::parse(&format!("/api/v1/namespaces/{rest}")))
+}
+
 /// The attributes of a request that authorization checks.
 /// <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#determine-the-request-verb>
 pub(crate) fn attributes(method: &Method, target: &Target, uri: &Uri) -> Attributes {
@@ -183,7 +189,9 @@ pub(crate) fn attributes(method: &Method, target: &Target, uri: &Uri) -> Attribu
         };
     }
 
-    let Target::Resource(path) = target else {
+    // Whoever may read the object may ask for its status, which is collected with the user's own rights.
+    let judged = judged_object(uri.path());
+    let Target::Resource(path) = judged.as_ref().unwrap_or(target) else {
         return Attributes::path(&method.as_str().to_lowercase(), uri.path());
     };
     let mut name = path.name.clone().unwrap_or_default();
@@ -266,6 +274,22 @@ mod tests {
     fn attributes_match_upstream() {
         for (method, uri, verb, namespace, resource, name) in [
             ("GET", "/api/v1/pods", "list", "", "pods", ""),
+            (
+                "GET",
+                "/coracle/status/namespaces/a",
+                "get",
+                "a",
+                "namespaces",
+                "a",
+            ),
+            (
+                "GET",
+                "/coracle/status/namespaces/a/pods/b",
+                "get",
+                "a",
+                "pods",
+                "b",
+            ),
             ("GET", "/api/v1/pods?watch=true", "watch", "", "pods", ""),
             ("GET", "/api/v1/pods?watch=0", "list", "", "pods", ""),
             (

@@ -15,7 +15,7 @@ use crate::cluster::routing::Routing;
 use crate::cluster::runs::Runs;
 use crate::cluster::unhealthy_pods::PodSurvey;
 use crate::cluster::volumes::VolumeStates;
-use crate::cluster::{PodCounts, replacements};
+use crate::cluster::{PodCounts, UnhealthyPod, replacements};
 use crate::gather::{events, fetch, items};
 use crate::objects::object_facts::ObjectFacts;
 use crate::problem::{Code, ObjectName, Problem, Severity, controller};
@@ -29,15 +29,16 @@ use std::collections::{BTreeMap, BTreeSet};
 const PAGE: &str = "250";
 /// Failed objects of one kind whose events are read.
 const EXPLAINED_MAX: usize = 20;
+const AUTOSCALERS: [&str; 3] = [
+    "autoscaling/v2",
+    "horizontalpodautoscalers",
+    "HorizontalPodAutoscaler",
+];
 /// Kinds that need nothing but their assessment.
 const OTHERS: [[&str; 3]; 6] = [
     ["v1", "namespaces", "Namespace"],
     ["apiregistration.k8s.io/v1", "apiservices", "APIService"],
-    [
-        "autoscaling/v2",
-        "horizontalpodautoscalers",
-        "HorizontalPodAutoscaler",
-    ],
+    AUTOSCALERS,
     ["helm.cattle.io/v1", "helmcharts", "HelmChart"],
     ["networking.k8s.io/v1", "servicecidrs", "ServiceCIDR"],
     [
@@ -70,6 +71,7 @@ pub struct Findings {
     pub problems: Vec<Problem>,
     pub volumes: VolumeStates,
     pub pods: PodCounts,
+    pub unhealthy_pods: Vec<UnhealthyPod>,
     pub not_judged: Vec<String>,
     /// `None` if Services, pods or workloads could not be read.
     pub routing: Option<Routing>,
@@ -83,18 +85,8 @@ pub async fn read_objects(
     uptime_seconds: Option<i64>,
 ) -> Findings {
     let mut reader = Reader {
-        client,
-        now,
         uptime_seconds,
-        problems: Vec::new(),
-        pods: None,
-        projects: None,
-        jobs: BTreeMap::new(),
-        owned: BTreeMap::new(),
-        ignored: BTreeSet::new(),
-        not_judged: Vec::new(),
-        discovery: Discovery::default(),
-        kept: Kept::default(),
+        ..Reader::new(client, None, now)
     };
     let mut volumes = VolumeStates::default();
 
@@ -118,26 +110,23 @@ pub async fn read_objects(
         Box::pin(reader.kept_objects()).await;
     }
 
-    let Reader {
-        mut problems,
-        ignored,
-        pods,
-        not_judged,
-        ..
-    } = reader;
-    problems.retain(|problem| {
-        problem
-            .object
-            .as_ref()
-            .is_none_or(|object| !ignored.contains(object))
-    });
-    Findings {
-        problems,
-        volumes,
-        pods: pods.map_or_default(|pods| pods.counts),
-        not_judged,
-        routing,
+    reader.into_findings(volumes, routing)
+}
+
+/// Judges the workloads and claims of one namespace. It reads neither nodes nor volumes.
+pub async fn read_namespace(client: &Client, namespace: &str, now: i64) -> Findings {
+    let mut reader = Reader::new(client, Some(namespace), now);
+    let mut volumes = VolumeStates::default();
+
+    let routing = Box::pin(reader.workloads(&[], &mut volumes)).await;
+    if Box::pin(reader.claims(&mut volumes, &mut |_| {})).await {
+        volumes.judge(None, now);
     }
+    let [api_version, plural, kind] = AUTOSCALERS;
+    reader
+        .assess_all(&Resource::new(api_version, plural, kind), &mut |_, _| true)
+        .await;
+    reader.into_findings(volumes, routing)
 }
 
 /// Sees an object, and may add problems. Returns whether the object is to be assessed too.
@@ -145,6 +134,8 @@ type Visitor<'v> = &'v mut (dyn FnMut(&Value, &mut Vec<Problem>) -> bool + Send)
 
 struct Reader<'a> {
     client: &'a Client,
+    /// `None`: all.
+    namespace: Option<&'a str>,
     now: i64,
     uptime_seconds: Option<i64>,
     problems: Vec<Problem>,
@@ -171,7 +162,44 @@ fn owner_of(object: &Value) -> Option<ObjectName> {
     ))
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(client: &'a Client, namespace: Option<&'a str>, now: i64) -> Reader<'a> {
+        Reader {
+            client,
+            namespace,
+            now,
+            uptime_seconds: None,
+            problems: Vec::new(),
+            pods: None,
+            projects: None,
+            jobs: BTreeMap::new(),
+            owned: BTreeMap::new(),
+            ignored: BTreeSet::new(),
+            not_judged: Vec::new(),
+            discovery: Discovery::default(),
+            kept: Kept::default(),
+        }
+    }
+
+    fn into_findings(mut self, volumes: VolumeStates, routing: Option<Routing>) -> Findings {
+        self.problems.retain(|problem| {
+            problem
+                .object
+                .as_ref()
+                .is_none_or(|object| !self.ignored.contains(object))
+        });
+
+        let pods = self.pods.unwrap_or_default();
+        Findings {
+            problems: self.problems,
+            volumes,
+            pods: pods.counts,
+            unhealthy_pods: pods.listed,
+            not_judged: self.not_judged,
+            routing,
+        }
+    }
+
     /// Returns whether the request has succeeded. A custom kind may not exist.
     fn note(&mut self, what: &str, read: Result<(), ClientError>) -> bool {
         let error = read.err().filter(|error| !error.is_not_found());
@@ -207,7 +235,7 @@ impl Reader<'_> {
 
     /// Assesses each object of a kind. Returns whether all were read.
     async fn assess_all(&mut self, resource: &Resource, visit: Visitor<'_>) -> bool {
-        let mut path = resource.path(None);
+        let mut path = resource.collection(self.namespace);
         if resource.api_version == "apps/v1" && resource.kind == "ReplicaSet" {
             // A Deployment stands for its ReplicaSets.
             path.push_str("?labelSelector=%21pod-template-hash");
@@ -330,39 +358,47 @@ impl Reader<'_> {
             .extend(volumes.judge(policy.as_ref(), self.now));
     }
 
-    /// Returns whether all claims were read.
-    async fn storage(&mut self, nodes: &[Value], volumes: &mut VolumeStates) -> bool {
-        let mut has_claims = false;
+    /// Passes each claim to `take`. Returns whether all were read.
+    async fn claims(
+        &mut self,
+        volumes: &mut VolumeStates,
+        take: &mut (dyn FnMut(&Value) + Send),
+    ) -> bool {
         let now = self.now;
-        let mut filled = replacements::FilledClaims::default();
         let projects = self.projects.take();
         let mut classes = Vec::new();
-        if self
+        let has_classes = self
             .read("/apis/storage.k8s.io/v1/storageclasses", &mut |class| {
                 classes.push(class);
             })
-            .await
-        {
-            let mut visit = |claim: &Value, problems: &mut Vec<Problem>| {
-                filled.add(claim);
-                volumes.add_claim(claim);
-                problems.extend(
-                    projects
-                        .as_ref()
-                        .and_then(|projects| projects.abandoned(claim)),
-                );
-                problems.extend(claim_conditions::problems(claim));
-                let abandoned = crate::migration::abandoned_problem(claim);
-                problems.extend(abandoned.or_else(|| claim_problem(claim.clone(), &classes, now)));
-                !is_temporary(claim)
-            };
-            has_claims = self
-                .assess_all(
-                    &Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim"),
-                    &mut visit,
-                )
-                .await;
-        }
+            .await;
+
+        let mut visit = |claim: &Value, problems: &mut Vec<Problem>| {
+            take(claim);
+            volumes.add_claim(claim);
+            problems.extend(
+                projects
+                    .as_ref()
+                    .and_then(|projects| projects.abandoned(claim)),
+            );
+            problems.extend(claim_conditions::problems(claim));
+
+            let unbound = || has_classes.then(|| claim_problem(claim.clone(), &classes, now))?;
+            problems.extend(crate::migration::abandoned_problem(claim).or_else(unbound));
+            !is_temporary(claim)
+        };
+        self.assess_all(
+            &Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim"),
+            &mut visit,
+        )
+        .await
+    }
+
+    /// Returns whether all claims were read.
+    async fn storage(&mut self, nodes: &[Value], volumes: &mut VolumeStates) -> bool {
+        let now = self.now;
+        let mut filled = replacements::FilledClaims::default();
+        let has_claims = self.claims(volumes, &mut |claim| filled.add(claim)).await;
 
         let mut operations = Vec::new();
         let mut take =

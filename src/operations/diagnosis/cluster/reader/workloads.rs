@@ -13,7 +13,9 @@ use crate::cluster::resources::Resource;
 use crate::cluster::routing::Routing;
 use crate::cluster::unhealthy_pods::PodSurvey;
 use crate::cluster::volumes::VolumeStates;
+use crate::gather::events;
 use crate::problem::{ObjectName, Problem, controller};
+use coracle_client::object_path;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, integer, text};
 use serde_json::Value;
@@ -47,17 +49,22 @@ impl Reader<'_> {
         let mut routing = Routing::default();
         let mut references = References::default();
         let mut projects = Projects::default();
+        let [services, pods] = ["services", "pods"]
+            .map(|plural| object_path("", "v1", plural, self.namespace, None, None));
         let mut is_complete = self
-            .read("/api/v1/services", &mut |service| {
+            .read(&services, &mut |service| {
                 routing.add_service(&service);
             })
             .await;
 
         let mut survey = PodSurvey::new(nodes);
         let mut ignored = Vec::new();
+        let knows_nodes = self.namespace.is_none();
         let mut take = |pod: Value| {
             routing.add_pod(&pod);
-            projects.add_pod(&pod, nodes);
+            if knows_nodes {
+                projects.add_pod(&pod, nodes);
+            }
             survey.add(&pod, now);
             if is_ignored(&pod) {
                 ignored.push(name_of("Pod", &pod));
@@ -65,7 +72,7 @@ impl Reader<'_> {
                 references.add("Pod", &pod, now);
             }
         };
-        let has_pods = self.read("/api/v1/pods", &mut take).await;
+        let has_pods = self.read(&pods, &mut take).await;
         self.ignored.extend(ignored);
         self.problems
             .extend(Box::pin(survey.problems(self.client)).await);
@@ -108,7 +115,7 @@ impl Reader<'_> {
         self.problems.extend(projects.outdated());
         self.projects = is_complete.then_some(projects);
 
-        self.judge_jobs(jobs, &schedules, &templates);
+        Box::pin(self.judge_jobs(jobs, &schedules, &templates)).await;
         self.problems
             .extend(Box::pin(references.problems(self.client)).await);
         (is_complete && has_pods).then_some(routing)
@@ -137,7 +144,7 @@ impl Reader<'_> {
         jobs
     }
 
-    fn judge_jobs(
+    async fn judge_jobs(
         &mut self,
         mut jobs: Vec<Value>,
         schedules: &[Value],
@@ -160,6 +167,9 @@ impl Reader<'_> {
                     .depends_on
                     .extend((first != job).then(|| first.clone()));
                 problem.affected.push(owner.clone());
+                problem
+                    .backup_of
+                    .extend(backups::claim_of(owner, schedules));
                 if self.ignored.contains(owner) {
                     self.ignored.insert(job.clone());
                 }
@@ -176,10 +186,33 @@ impl Reader<'_> {
             !is_explained_by_schedule(job, schedules)
                 && !replacements::is_reported_by_operation(job)
         });
-        for problem in failed_jobs(jobs, templates, self.now) {
-            problems.push(explain_failed_job(problem, schedules, self.now));
+        let unstarted = self.unstarted_backups(&jobs, schedules).await;
+        for problem in failed_jobs(jobs, templates, self.pods.as_ref(), self.now) {
+            problems.push(explain_failed_job(problem, schedules, &unstarted, self.now));
         }
         self.problems
             .extend(backups::merge_alike(problems, schedules));
+    }
+
+    /// The pods of these Jobs are gone, so only their events say what they waited for.
+    async fn unstarted_backups(&self, jobs: &[Value], schedules: &[Value]) -> backups::Unstarted {
+        let mut unstarted = backups::Unstarted::new();
+        let mut warnings = BTreeMap::new();
+        for job in jobs
+            .iter()
+            .filter(|job| backups::is_unstarted(job, schedules))
+        {
+            let namespace = text(job, "/metadata/namespace");
+            if !warnings.contains_key(namespace) {
+                let selector = "type=Warning,involvedObject.kind=Pod";
+                warnings.insert(namespace, events(self.client, namespace, selector).await);
+            }
+
+            let warning = warnings
+                .get(namespace)
+                .and_then(|all| backups::last_warning(job, all));
+            unstarted.extend(owner_of(job).map(|schedule| (schedule, warning)));
+        }
+        unstarted
     }
 }

@@ -179,7 +179,7 @@ fn dangling_alias(facts: &Facts, service: &Service, target: &str) -> Option<Caus
         .rsplit('.');
     let namespace = labels.next()?;
     let name = labels.next()?;
-    if facts.is_thorough && namespace != service.name.namespace {
+    if facts.is_one_namespace && namespace != service.name.namespace {
         return None;
     }
 

@@ -55,7 +55,9 @@ pub struct Facts<'a> {
     /// The objects that configure failing webhooks.
     pub configurations: BTreeMap<ObjectName, webhooks::Configuration>,
     pub now: i64,
-    /// For `coracle why`: the objects are of one namespace, and intended states count too.
+    /// The Services of other namespaces are unknown.
+    pub is_one_namespace: bool,
+    /// For `coracle why`: intended states count too.
     pub is_thorough: bool,
 }
 

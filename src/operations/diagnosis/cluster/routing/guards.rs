@@ -111,10 +111,9 @@ fn sign_in(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
 
 /// The faults that show without a request.
 fn service_fault(facts: &Facts, ingress: &Ingress, url: &SignInUrl) -> Option<String> {
-    // `coracle why` reads only one namespace.
     let name = url
         .service()
-        .filter(|name| !facts.is_thorough || name.namespace == ingress.name.namespace)?;
+        .filter(|name| !facts.is_one_namespace || name.namespace == ingress.name.namespace)?;
     let Some(service) = facts.routing.service(name.namespace, name.name) else {
         return Some(format!(
             "Service {}/{} does not exist",

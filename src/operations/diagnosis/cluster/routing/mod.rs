@@ -72,6 +72,25 @@ impl Routing {
         problems.extend(judge(&facts));
         problems
     }
+
+    /// Needs all Services, pods and workloads of the namespace. What only nodes can observe is left out.
+    pub async fn namespace_problems(
+        self,
+        client: &Client,
+        namespace: &str,
+        now: i64,
+    ) -> Vec<Problem> {
+        let mut facts = Facts {
+            routing: self,
+            now,
+            is_one_namespace: true,
+            ..Facts::default()
+        };
+
+        let mut problems = facts.read(client, Some(namespace)).await;
+        problems.extend(judge(&facts));
+        problems
+    }
 }
 
 /// For `coracle why`: all that keeps the Services and Ingresses of a namespace from answering, even on purpose.
@@ -99,6 +118,7 @@ pub async fn routing_problems(client: &Client, namespace: &str) -> Vec<Problem> 
         routing,
         nodes: &nodes,
         now: coracle_object::clock::now().as_second(),
+        is_one_namespace: true,
         is_thorough: true,
         ..Facts::default()
     };

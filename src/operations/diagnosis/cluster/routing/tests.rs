@@ -84,6 +84,7 @@ fn check(patch: Value, want: &str) {
         )]
         .into(),
         now: unix_seconds(NOW).unwrap(),
+        is_one_namespace: site["why"] == true,
         is_thorough: site["why"] == true,
         ..Facts::default()
     };
