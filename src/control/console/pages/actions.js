@@ -1,6 +1,6 @@
 // What people do with objects in one request: scale, cordon, delete.
 
-import { getLocal, may, patch, send } from './api.js';
+import { may, patch, send } from './api.js';
 import { verbButton, verbsOf } from './application_actions.js';
 import { pathOf, resourceOf } from './kinds.js';
 import { ask, attempt } from './parts.js';
@@ -34,18 +34,6 @@ export async function replacePod(object) {
 export function cordon(name, unschedulable) {
   const success = unschedulable ? t.cordoned(name) : t.uncordoned(name);
   return attempt(() => patch(path({ kind: 'Node', name }), { spec: { unschedulable } }), success);
-}
-
-/** The workload that a pod belongs to, or the pod itself. */
-export async function ownerOf(pod) {
-  const controller = (object) => object.metadata.ownerReferences?.find((owner) => owner.controller);
-  const { namespace } = pod.metadata;
-  const owner = controller(pod);
-  if (!owner) return { kind: 'Pod', namespace, name: pod.metadata.name };
-  if (owner.kind !== 'ReplicaSet') return { kind: owner.kind, namespace, name: owner.name };
-  const set = await getLocal(path({ kind: 'ReplicaSet', namespace, name: owner.name }));
-  const above = controller(set);
-  return above ? { kind: above.kind, namespace, name: above.name } : { kind: 'ReplicaSet', namespace, name: owner.name };
 }
 
 /** The buttons for a workload, as far as the user may press them. */

@@ -85,7 +85,7 @@ class Page {
 function open() {
   page?.close();
   const words = location.hash.replace(/^#\/?/, '').split('/').map(decodeWord);
-  if (namespaceOfSession() && ['', 'applications'].includes(words[0])) words.splice(0, Infinity, 'application', namespaceOfSession());
+  if (namespaceOfSession() && (!location.hash || words[0] === 'applications')) words.splice(0, Infinity, 'application', namespaceOfSession());
   page = new Page(words.slice(1));
   if (cluster.seesOnlySites) words[0] ||= 'sites';
   const [first, group, , plural] = words;
@@ -126,7 +126,7 @@ function draw() {
 
 function isTabShown(word) {
   if (word === 'sites') return cluster.hasSites;
-  if (namespaceOfSession()) return !['', 'nodes'].includes(word);
+  if (namespaceOfSession()) return word !== 'nodes';
   return word || !cluster.seesOnlySites;
 }
 

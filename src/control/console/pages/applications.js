@@ -5,13 +5,13 @@ import { followApplication } from './application_actions.js';
 import { h } from './dom.js';
 import { bytes, compare } from './format.js';
 import { linkToKind, pathOf, resourceOf } from './kinds.js';
-import { byName, emptyText, filterBar, followKind } from './lists.js';
-import { applicationLog } from './log.js';
+import { byName, emptyText, filterBar, followKind, namespace as chosenNamespace } from './lists.js';
+import { applicationLog, logLink } from './log.js';
 import { title } from './object.js';
-import { annotation, isOfCompose, sourceOf } from './origin.js';
+import { PROJECT, annotation, isOfCompose, sourceOf } from './origin.js';
 import { facts, link, outside, problemCard, prose, rows, section } from './parts.js';
 import { followLoads, loadOf } from './pod_load.js';
-import { followStatus, isComplete, judgeObject, lastBackupOf } from './status.js';
+import { covers, followStatus, judgeObject, lastBackupOf, lookUp } from './status.js';
 import { texts as t } from './texts.js';
 import { otherAddresses, webLinks } from './web_links.js';
 import { STOPPED_REPLICAS, isFinished, selectPods, serviceName } from './workloads.js';
@@ -26,24 +26,24 @@ const isStopped = (workloads, hasNoReplicas) => workloads.length > 0 && workload
 
 /** The `problems` of everything in a namespace, and the `state` that they give it. */
 function judgeApplication(status, namespace, isOff) {
-  const isInside = (object) => object?.namespace === namespace;
-  const problems = status?.problems.filter(({ object, affected }) => isInside(object) || affected?.some(isInside)) ?? [];
-  if (problems.some(({ severity, silencedUntil }) => severity === 'act' || silencedUntil)) return { state: 'bad', problems };
-  if (isOff) return { state: 'off', problems };
-  if (problems.length || status?.inProgress?.some(({ object }) => isInside(object))) return { state: 'wait', problems };
-  return { state: isComplete(status) ? 'good' : 'unknown', problems };
+  const { state, problems } = lookUp(status, (object) => object.namespace === namespace);
+  if (isOff && state !== 'bad') return { state: 'off', problems };
+  return { state: state ?? (covers(status, namespace) ? 'good' : 'unknown'), problems };
 }
 
 export function applications(page) {
   const collections = [...KINDS, 'CronJob'].map((kind) => followKind(page, resourceOf(kind), { rows: true }));
-  const followed = followStatus(page);
+  // Only a template has the name of a Compose service, and rows lack it.
+  const services = followKind(page, resourceOf('Deployment'), { selector: PROJECT });
+  const nameOf = ({ metadata: { uid, name } }) => serviceName(services.all.find(({ metadata }) => metadata.uid === uid)?.spec.template, name);
+  const followed = followStatus(page, chosenNamespace());
   may('patch', 'apps', 'deployments').then((allowed) => ((page.state.mayChange = allowed), page.update()));
 
   const describe = (schedules) => ([name, workloads]) => {
     const { state, problems } = judgeApplication(followed.status, name, isStopped(workloads.filter((row) => !schedules.has(row)), ({ cells }) => cells[1] === '0/0'));
     return {
       key: name, href: linkTo('application', name), state, title: name, reason: problems[0]?.title,
-      detail: workloads.map(({ metadata }) => metadata.name).sort(compare).join(', '),
+      detail: workloads.map(nameOf).sort(compare).join(', '),
       side: workloads.some(isOfCompose) ? t.compose : undefined,
     };
   };
@@ -54,7 +54,7 @@ export function applications(page) {
       found.get(row.metadata.namespace).push(row);
     }
     const search = (page.state.search ?? '').trim().toLowerCase();
-    const isWanted = ([name, workloads]) => name.includes(search) || workloads.some(({ metadata }) => metadata.name.includes(search));
+    const isWanted = ([name, workloads]) => name.includes(search) || workloads.some((row) => nameOf(row).toLowerCase().includes(search));
     const all = [...found].filter(isWanted).sort(([a], [b]) => compare(a, b));
     return [
       h('h1', { key: 'title' }, t.applications),
@@ -72,7 +72,7 @@ export function application(page) {
 
   const collections = Object.fromEntries([...KINDS, 'CronJob', 'Pod', 'Service', 'Ingress', 'PersistentVolumeClaim'].map((kind) => [kind, page.follow(pathOf(resourceOf(kind), namespace))]));
   const all = (...kinds) => kinds.flatMap((kind) => collections[kind].all.map((object) => ({ ...object, kind }))).sort(byName);
-  const followed = followStatus(page);
+  const followed = followStatus(page, namespace);
   followLoads(page, namespace);
   may('patch', 'apps', 'deployments', namespace).then((allowed) => ((page.state.mayChange = allowed), page.update()));
   const operations = followApplication(page, namespace);
@@ -98,7 +98,7 @@ export function application(page) {
         mayChange && !isCompose && link(t.paste, linkTo('paste', namespace))),
       operations.banners(),
       failed && h('p', { class: 'banner bad', key: 'error' }, failed.error.message),
-      problems.map((problem, index) => problemCard(problem, { key: `problem ${index}` })),
+      problems.map((problem, index) => problemCard(problem, { key: `problem ${index}`, buttons: logLink(problem) })),
       links.length > 0 && section(t.openLink, links),
       section(t.services,
         listed.length > 0 && rows(listed, (workload) => describeWorkload(workload, podsOf(workload), status), 'services'),

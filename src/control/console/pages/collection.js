@@ -164,11 +164,10 @@ function idOf({ metadata: { uid, namespace, name } }) {
   return uid ?? `${namespace}/${name}`;
 }
 
-function slim({ name, namespace, uid, resourceVersion, creationTimestamp, deletionTimestamp, labels, annotations, ownerReferences }) {
-  const owner = ownerReferences?.find((one) => one.controller) ?? ownerReferences?.[0];
+function slim({ name, namespace, uid, resourceVersion, creationTimestamp, deletionTimestamp, labels, annotations }) {
   return {
     name, namespace, uid, resourceVersion, creationTimestamp, deletionTimestamp, labels,
-    annotations: annotations?.[STOP] && { [STOP]: annotations[STOP] }, owner: owner && { kind: owner.kind, name: owner.name },
+    annotations: annotations?.[STOP] && { [STOP]: annotations[STOP] },
   };
 }
 

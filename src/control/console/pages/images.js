@@ -2,7 +2,7 @@
 
 import { ConnectionError, get, lines, mayAccess, query, routed, send } from './api.js';
 import { h } from './dom.js';
-import { bytes, compare, printable } from './format.js';
+import { bytes, compare } from './format.js';
 import { pathOf, resourceOf } from './kinds.js';
 import { button, failureText, section } from './parts.js';
 import { session } from './session.js';
@@ -103,9 +103,6 @@ function contents(answer) {
     h('li', { key: name }, h('span', { class: 'side' }, size !== undefined && bytes(size)), h('span', { class: 'code' }, name))));
 }
 
-/** An error about a file that is no archive quotes its bytes. */
-const readable = (message) => (printable(message) !== message || message.includes('\ufffd') ? t.noArchive : message);
-
 /** Reads the lines of a node's progress report; `say` gets each step. */
 function progressOf(node, say) {
   const layers = new Map();
@@ -114,7 +111,7 @@ function progressOf(node, say) {
     read(line) {
       if (!line.trim()) return;
       const event = JSON.parse(line);
-      if (event.phase === 'error') throw new Error(readable(event.message));
+      if (event.phase === 'error') throw new Error(event.message);
       if (event.phase === 'done') image = event.image;
       if (event.phase !== 'layer') return;
       layers.set(event.digest, event);
@@ -141,7 +138,7 @@ function sendArchive(path, file, node, say) {
     request.onload = () => {
       try {
         const text = request.responseText;
-        if (request.status >= 400) throw new Error(readable(JSON.parse(text).message));
+        if (request.status >= 400) throw new Error(JSON.parse(text).message);
         const progress = progressOf(node, () => {});
         text.split('\n').forEach(progress.read);
         progress.end();

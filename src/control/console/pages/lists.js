@@ -1,7 +1,6 @@
 // The lists of pods, workloads, nodes, Services and volumes.
 
 import { siteName } from './api.js';
-import { looksIll } from './causes.js';
 import { h } from './dom.js';
 import { age, compare, quantity } from './format.js';
 import { mark } from './icons.js';
@@ -101,14 +100,25 @@ export function kindRows(page, collection, describe, { order = byName, columns =
 
 /** A list of pods, as a part of a page. */
 export function podRows(page, collection, options) {
-  const followed = followStatus(page);
+  const followed = followStatus(page, namespace());
   return kindRows(page, collection, (row) => describePod(row, followed.status), options);
+}
+
+/** What the columns READY and STATUS say. */
+function progressOf({ cells: [, count, status] }) {
+  const [ready, all] = String(count).split('/');
+  return { isReady: status === 'Running' && ready === all, hasSucceeded: ['Completed', 'Succeeded', 'Stopped'].includes(status) };
+}
+
+function isUnready(row) {
+  const { isReady, hasSucceeded } = progressOf(row);
+  return !isReady && !hasSucceeded && !row.metadata.deletionTimestamp;
 }
 
 function describePod(row, cluster) {
   const [, ready, status, restarts, , , node] = row.cells;
   const { metadata } = row;
-  const { state, reason } = judgePod(cluster, metadata, { isReady: !looksIll(row), hasSucceeded: ['Completed', 'Succeeded'].includes(status), node });
+  const { state, reason } = judgePod(cluster, metadata, { ...progressOf(row), node });
   const count = parseInt(restarts, 10);
   return {
     key: metadata.uid, href: linkToKind('Pod', metadata), state, reason, title: metadata.name,
@@ -120,7 +130,7 @@ function describePod(row, cluster) {
 export function pods(page) {
   const collection = followKind(page, resourceOf('Pod'), { rows: true });
   // Those that need somebody come first.
-  const list = podRows(page, collection, { order: (a, b) => looksIll(b) - looksIll(a) || byName(a, b), columns: loadColumns(page, namespace()) });
+  const list = podRows(page, collection, { order: (a, b) => isUnready(b) - isUnready(a) || byName(a, b), columns: loadColumns(page, namespace()) });
   return () => [heading(t.pods, collection), tabs('pods'), filterBar(page, t.pods), list()];
 }
 
@@ -136,7 +146,7 @@ function tabs(current) {
 const WORKLOADS = ['Deployment', 'StatefulSet', 'DaemonSet', 'CronJob', 'Job'];
 
 export function workloads(page) {
-  const followed = followStatus(page);
+  const followed = followStatus(page, namespace());
   const lists = WORKLOADS.map((kind) => {
     const collection = followKind(page, resourceOf(kind), { rows: true });
     return { kind, collection, draw: kindRows(page, collection, (row) => describeWorkload(kind, row, followed.status)) };
@@ -169,7 +179,7 @@ function describeWorkload(kind, { metadata, cells }, cluster) {
 
 export function nodes(page) {
   const collection = page.follow(pathOf(resourceOf('Node')));
-  const followed = followStatus(page);
+  const followed = followStatus(page, namespace());
   const loadOf = (node) => followed.loadOf(node.metadata.name);
   const describe = (node) => describeNode(node, followed.status);
   const list = kindRows(page, collection, describe, {
@@ -199,7 +209,7 @@ export function describeNode({ metadata, spec, status }, cluster) {
 export function network(page) {
   const services = followKind(page, resourceOf('Service'));
   const ingresses = followKind(page, resourceOf('Ingress'));
-  const followed = followStatus(page);
+  const followed = followStatus(page, namespace());
   const address = (kind) => column(t.address, (object) => addressOf(kind, object));
   const columns = {
     Ingress: [column(t.className, ({ spec }) => spec.ingressClassName), address('Ingress')],
@@ -222,7 +232,7 @@ export function network(page) {
 export function storage(page) {
   const claims = followKind(page, resourceOf('PersistentVolumeClaim'));
   const volumes = page.follow(pathOf(resourceOf('PersistentVolume')));
-  const followed = followStatus(page);
+  const followed = followStatus(page, namespace());
   const size = (object) => object.status?.capacity?.storage ?? object.spec.resources?.requests?.storage ?? object.spec.capacity?.storage;
   const columns = [
     column(t.state, ({ status }) => status?.phase), column(t.className, ({ spec }) => spec.storageClassName), column(t.size, (object) => quantity(size(object)), size),

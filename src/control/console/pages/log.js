@@ -1,12 +1,11 @@
 // The pages with the log of a pod, and with those of a whole application.
 
-import { failingContainer } from './causes.js';
 import { h } from './dom.js';
 import { compare } from './format.js';
-import { pathOf, resourceOf } from './kinds.js';
+import { linkToKind, pathOf, resourceOf } from './kinds.js';
 import { LogView } from './log_view.js';
 import { title } from './object.js';
-import { button } from './parts.js';
+import { button, link } from './parts.js';
 import { texts as t } from './texts.js';
 import { serviceName } from './workloads.js';
 
@@ -15,7 +14,14 @@ const SOURCES_MAX = 24;
 
 const statusesOf = ({ status = {} }) => [...(status.containerStatuses ?? []), ...(status.initContainerStatuses ?? [])];
 
-export function log(page, target) {
+/** A link to the log that explains a problem, if the server names one. */
+export function logLink({ pod } = {}, look) {
+  if (!pod?.hasLog) return undefined;
+  const href = linkToKind('Pod', pod, 'log');
+  return pod.container ? link(t.logOf(pod.service ?? pod.container), `${href}/${encodeURIComponent(pod.container)}`, look) : link(t.log, href, look);
+}
+
+export function log(page, target, named) {
   const { namespace, name } = target;
   const pods = page.follow(pathOf(resourceOf('Pod'), namespace), { fields: `metadata.name=${name}` });
   const view = new LogView(page, name);
@@ -27,7 +33,7 @@ export function log(page, target) {
     if (!pod) return [title(target), h('p', { class: 'quiet', key: 'empty' }, pods.error?.message ?? (pods.loaded ? t.notFound : t.loading))];
 
     const containers = [...pod.spec.containers, ...(pod.spec.initContainers ?? [])].map((one) => one.name);
-    state.container ??= failingContainer(pod) ?? containers[0];
+    state.container ??= containers.includes(named) ? named : containers[0];
     const { container, previous = false } = state;
     const { restartCount: restarts, state: progress } = statusesOf(pod).find((one) => one.name === container) ?? {};
     // Another container, or its next start, is another log.

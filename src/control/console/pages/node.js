@@ -2,14 +2,13 @@
 
 import { cordon } from './actions.js';
 import { may } from './api.js';
-import { nodeProblems } from './causes.js';
 import { h } from './dom.js';
 import { bytes, quantity } from './format.js';
 import { pathOf, resourceOf } from './kinds.js';
 import { podRows } from './lists.js';
 import { followMaintenance } from './maintenance.js';
 import { figures, roles } from './node_load.js';
-import { button, facts, link, problemCard, section } from './parts.js';
+import { button, facts, link, section } from './parts.js';
 import { loadColumns } from './pod_load.js';
 import { followStatus } from './status.js';
 import { texts as t } from './texts.js';
@@ -34,7 +33,6 @@ export function nodeDetails(page, { name }) {
       ],
       content: [
         banner,
-        !followed.status && nodeProblems([node]).map((problem) => problemCard(problem, { key: problem.title })),
         load && h('div', { class: 'card', key: 'load' }, h('p', { class: 'quiet' }, roles(load)), figures(load)),
         facts([
           [t.address, status.addresses?.filter((one) => one.type !== 'Hostname').map((one) => one.address).join(', ')],

@@ -3,7 +3,6 @@
 import { maySet, remove, replacePod, scale, workloadActions } from './actions.js';
 import { labelsOf, may } from './api.js';
 import { originOf, sourceOf } from './origin.js';
-import { podProblems, problemOf } from './causes.js';
 import { containerSettings } from './container_settings.js';
 import { edit } from './edit.js';
 import { h } from './dom.js';
@@ -11,11 +10,11 @@ import { age, bytes, compare } from './format.js';
 import { icon, mark } from './icons.js';
 import { kindOf, linkTo, linkToKind, pathOf, resourceOf } from './kinds.js';
 import { podRows } from './lists.js';
-import { log } from './log.js';
+import { log, logLink } from './log.js';
 import { nodeDetails } from './node.js';
-import { button, facts, labelList, link, memo, outside, problemCard, prose, section } from './parts.js';
+import { button, facts, labelList, link, outside, problemCard, prose, section } from './parts.js';
 import { followLoads, loadOf } from './pod_load.js';
-import { followStatus, judgeObject, lastBackupOf } from './status.js';
+import { followPodStatus, followStatus, judgeObject, lastBackupOf } from './status.js';
 import { terminal } from './terminal.js';
 import { texts as t } from './texts.js';
 import { addressOf, webLinks } from './web_links.js';
@@ -24,17 +23,17 @@ const PARTS = { log, terminal, edit };
 const EVENTS_SHOWN = 20;
 
 export function object(page) {
-  const [group, version, plural, space, name, part] = page.words;
+  const [group, version, plural, space, name, part, container] = page.words;
   const resource = { group: group === '-' ? '' : group, version, plural };
   const namespace = space === '-' ? undefined : space;
   const target = { resource, kind: kindOf(resource), namespace, name };
-  if (PARTS[part]) return PARTS[part](page, target);
+  if (PARTS[part]) return PARTS[part](page, target, container);
 
   const found = page.follow(pathOf(resource, namespace), { fields: `metadata.name=${name}` });
   const kind = target.kind ?? plural;
   const events = page.follow(pathOf(resourceOf('Event'), namespace), { fields: `involvedObject.name=${name}${target.kind ? `,involvedObject.kind=${target.kind}` : ''}` });
+  const followed = followStatus(page, namespace);
   const details = (DETAILS[target.kind] ?? other)(page, target);
-  const followed = followStatus(page);
   const rights = {};
   may('delete', resource.group, plural, namespace).then((allowed) => ((rights.delete = allowed), page.update()));
   may('update', resource.group, plural, namespace).then((allowed) => ((rights.update = allowed), page.update()));
@@ -99,9 +98,6 @@ function workload(page, target) {
   let actions = [];
   let pods;
   let generation;
-  let problem;
-  // What is wrong with the pods, looked up again when they change.
-  const look = memo((all, changes) => podProblems([...all.values()]).then(([first]) => ((problem = first), page.update())));
   maySet(kind, namespace).then((allowed) => ((canScale.value = allowed), page.update()));
   may('patch', 'apps', target.resource.plural, namespace).then((allowed) => ((page.state.mayChange = allowed), page.update()));
   return (current, cluster) => {
@@ -111,7 +107,6 @@ function workload(page, target) {
       workloadActions(target).then((buttons) => ((actions = buttons), page.update()), () => (generation = undefined));
     }
     pods ??= podsOf(page, namespace, labelsOf(current.spec.selector?.matchLabels));
-    look(pods.collection.items, pods.collection.generation);
     const { replicas } = current.spec;
     const wanted = page.state.replicas ?? replicas;
     const set = (number) => () => ((page.state.replicas = Math.max(0, number)), page.update());
@@ -122,9 +117,8 @@ function workload(page, target) {
     const containers = current.spec.template?.spec.containers ?? [];
     const isChangeable = page.state.mayChange && !['Job', 'ReplicaSet'].includes(kind) && !originOf(current);
     return {
-      actions: [actions, problem?.hasLog && link(t.log, linkToKind('Pod', problem.object, 'log'))],
+      actions: [actions, logLink(judgeObject(cluster, kind, current).problems.find(({ pod }) => pod))],
       content: [
-        !cluster && problem && problemCard(problem, { key: 'problem', href: linkToKind('Pod', problem.object) }),
         replicas !== undefined && h('div', { class: 'scale', key: 'scale' },
           h('span', { id: 'copies' }, t.replicas),
           canScale.value && button('−', set(wanted - 1), { 'aria-label': t.fewer, disabled: wanted === 0 }),
@@ -145,22 +139,23 @@ function pod(page, target) {
   may('create', '', 'pods/exec', target.namespace).then((allowed) => ((rights.exec = allowed), page.update()));
   may('delete', '', 'pods', target.namespace).then((allowed) => ((rights.delete = allowed), page.update()));
   followLoads(page, target.namespace);
+  const own = followPodStatus(page, target);
   return (current, cluster) => {
     const { metadata, spec, status } = current;
     const load = loadOf(current);
-    // A failed pod that its controller has replaced is no problem of the cluster, but its own page explains it.
-    const problem = (!cluster || (status.phase === 'Failed' && metadata.ownerReferences)) && problemOf(current);
+    const problem = own.status?.problems[0];
+    const isExplained = judgeObject(cluster, 'Pod', current).problems.some(({ code, pod }) => code === problem?.code && pod?.name === metadata.name);
     const owned = metadata.ownerReferences?.some((owner) => owner.controller && owner.kind !== 'Node');
     const statuses = [...(status.initContainerStatuses ?? []), ...(status.containerStatuses ?? [])];
     const containers = [...(spec.initContainers ?? []).map((one) => [one, true]), ...spec.containers.map((one) => [one, false])];
     return {
       actions: [
-        link(t.log, linkToKind('Pod', target, 'log'), 'button primary'),
+        logLink(problem, 'button primary') ?? link(t.log, linkToKind('Pod', target, 'log'), 'button primary'),
         rights.exec && status.phase === 'Running' && link(t.terminal, linkToKind('Pod', target, 'terminal')),
         rights.delete && owned && !metadata.deletionTimestamp && button(t.replace, () => replacePod(target), { key: 'replace' }),
       ],
       content: [
-        problem && problemCard(problem, { key: 'problem' }),
+        problem && !isExplained && problemCard(problem, { key: 'problem' }),
         section(t.containers, h('ul', { class: 'events' }, containers.map(([container, prepares]) => {
           const found = statuses.find((one) => one.name === container.name);
           const state = Object.keys(found?.state ?? {})[0] ?? 'waiting';

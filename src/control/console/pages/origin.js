@@ -3,10 +3,11 @@
 import { texts as t } from './texts.js';
 
 const RELEASE = 'coracle-release.json';
+export const PROJECT = 'coracle.dev/compose-project';
 export const STOP = 'coracle.dev/compose-stop';
 
 export const annotation = ({ metadata }, name) => metadata?.annotations?.[name];
-export const isOfCompose = ({ metadata }) => Boolean(metadata.labels?.['coracle.dev/compose-project']);
+export const isOfCompose = ({ metadata }) => Boolean(metadata.labels?.[PROJECT]);
 /** A person has stopped the pod of a Compose service, so its exit code is no failure. */
 export const wasStopped = (pod) => Boolean(annotation(pod, STOP));
 /** The entry of the manifests folder, or the release, that would undo a change. */

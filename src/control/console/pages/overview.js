@@ -1,19 +1,19 @@
 // The first page: is everything well, and if not, what is wrong, why, and what helps.
 
-import { getLocal, labelsOf, may, query } from './api.js';
-import { cordon, ownerOf } from './actions.js';
+import { may } from './api.js';
+import { cordon } from './actions.js';
 import { verbButton, verbsOf } from './application_actions.js';
-import { causeOf, failingContainer, nodeProblems, podProblems } from './causes.js';
 import { connection } from './connection.js';
 import { h } from './dom.js';
 import { age } from './format.js';
 import { icon, mark } from './icons.js';
 import { linkToKind, pathOf, resourceOf } from './kinds.js';
 import { byName, describeNode, emptyText, namespace } from './lists.js';
+import { logLink } from './log.js';
 import { figures, nodeColumns, roles } from './node_load.js';
 import { aboutObject, button, isWide, link, problemCard, prose, section } from './parts.js';
 import { poll } from './poll.js';
-import { clusterStatus, isComplete } from './status.js';
+import { readStatus } from './status.js';
 import { columnsOf, sorted, table } from './table.js';
 import { texts as t } from './texts.js';
 
@@ -22,41 +22,31 @@ const REFRESH_MS = 30000;
 const PROBLEMS_SHOWN = 8;
 // More nodes only fit on one screen without their graphs.
 const NODE_ROWS_MAX = 15;
-const PODS_SEARCHED = 50;
-// The console has plainer titles for these causes. For the others, the server knows more.
-const PLAIN_CAUSES = ['image', 'imageName', 'crash', 'memory'];
 
 export function overview(page) {
   const nodes = page.follow(pathOf(resourceOf('Node')));
-  const path = pathOf(resourceOf('Pod'), namespace());
   const mends = new Map();
   const view = { status: undefined, problems: undefined, failure: undefined };
-  let pods;
 
   const read = async (signal) => {
     let failure;
-    const status = await clusterStatus(signal).catch((error) => void (failure = error));
-    let problems = status?.problems;
-    if (!status && !signal.aborted) {
-      view.status = undefined;
-      pods ??= page.follow(path, { rows: true });
-      if (pods.loaded) problems = [...nodeProblems(nodes.all), ...(await unlessAborted(podProblems(pods.all), signal))];
-    }
-    await unlessAborted(Promise.all(problems?.slice(0, 2 * PROBLEMS_SHOWN).map(findMends) ?? []), signal);
+    const status = await readStatus(namespace(), signal).catch((error) => void (failure = error));
+    if (!status) view.status = undefined;
+    await unlessAborted(Promise.all(status?.problems.slice(0, 2 * PROBLEMS_SHOWN).map(findMends) ?? []), signal);
 
-    Object.assign(view, { status, problems, failure });
+    Object.assign(view, { status, problems: status?.problems, failure });
     if (failure) throw failure;
   };
   // During a silence the last problems stay, in grey.
-  const forget = () => Object.assign(view, { status: undefined, problems: connection.isSilent ? view.problems : undefined });
+  const forget = () => Object.assign(view, { status: undefined, problems: connection.isSilent ? view.problems : undefined, failure: undefined });
   poll(page, { everyMs: REFRESH_MS, read, forget });
   // Whatever changes may have mended something, or broken it.
-  page.follow(path, { changes: true });
+  page.follow(pathOf(resourceOf('Pod'), namespace()), { changes: true });
 
-  /** Looks for the buttons that mend a problem, and for plainer words. After a failure, the next status tries again. */
+  /** Looks for the buttons that mend a problem. After a failure, the next status tries again. */
   const findMends = async (problem) => {
     const id = keyOf(problem);
-    if (!mends.get(id)) mends.set(id, await mendsFor(problem).catch(({ code }) => (code === 403 ? {} : undefined)));
+    if (!mends.get(id)) mends.set(id, await mendsFor(problem).catch(({ code }) => (code === 403 ? [] : undefined)));
   };
 
   const loadOf = ({ metadata }) => view.status?.nodes.find((one) => one.name === metadata.name);
@@ -78,28 +68,29 @@ export function overview(page) {
     const all = sorted(nodes.all.sort(byName), columns, sort);
     return h('div', { class: 'desk', key: 'desk' },
       problems.length > 0 && h('div', { class: 'problems', key: 'problems' }, problems.map((problem) => line(problem, mends.get(keyOf(problem))))),
-      all.length > NODE_ROWS_MAX
+      all.length > 0 && (all.length > NODE_ROWS_MAX
         ? h('div', { class: 'table tiles', key: 'tiles' }, all.map((node) => columns[0].show(node)))
-        : table(all, columns, { id: 'nodes', sort, onSort: (chosen) => ((page.state.sort = chosen), page.update()) }));
+        : table(all, columns, { id: 'nodes', sort, onSort: (chosen) => ((page.state.sort = chosen), page.update()) })));
   };
 
   return () => {
-    const { status, problems } = view;
+    const { status, problems, failure } = view;
     // Somebody with rights in one namespace can choose it.
-    if (!problems && pods?.error?.code === 403) return [h('h1', { key: 'title' }, t.overview), emptyText(pods, 0)];
+    if (failure?.code === 403) return [h('h1', { key: 'title' }, t.overview), emptyText({ error: failure }, 0)];
     const urgent = problems?.filter((one) => one.severity !== 'watch');
     const others = problems?.filter((one) => one.severity === 'watch');
-    const running = status?.pods?.running ?? pods?.all.filter((row) => row.cells[2] === 'Running').length;
-    const { state, text } = verdict(status, urgent, others);
+    const { state, text } = verdict(view, urgent, others);
     const progress = status?.inProgress ?? [];
     return [
       h('div', { class: `verdict ${state}`, key: 'verdict', role: 'status' },
         icon(state),
         h('div', {},
           h('h1', {}, text),
-          running !== undefined && nodes.loaded && h('p', {}, t.summary(nodes.items.size, running)),
-          !status && problems && !connection.isSilent && h('p', {}, view.failure ? t.statusFailed(view.failure.message) : t.statusForbidden))),
+          status?.namespace && h('p', {}, t.namespaceSummary(status.namespace, status.pods.running)),
+          status && !status.namespace && nodes.loaded && h('p', {}, t.summary(nodes.items.size, status.pods.running)),
+          failure && !connection.isSilent && h('p', {}, t.statusFailed(failure.message)))),
       isWide() ? desk(problems ?? []) : phone(urgent ?? [], others ?? []),
+      status?.namespace && h('p', { class: 'quiet', key: 'scope' }, t.namespaceScope(status.forbidden ?? [])),
       progress.length > 0 && section(t.inProgress,
         progress.slice(0, PROBLEMS_SHOWN).map(({ object, title }) => h('p', { class: 'quiet' }, aboutObject(object, title))),
         progress.length > PROBLEMS_SHOWN && h('p', { class: 'quiet' }, t.moreProblems(progress.length - PROBLEMS_SHOWN))),
@@ -114,66 +105,53 @@ function unlessAborted(promise, signal) {
   return Promise.race([promise, new Promise((_, fail) => signal.addEventListener('abort', () => fail(signal.reason)))]);
 }
 
-function verdict(status, urgent, others) {
+function verdict({ status, failure }, urgent, others) {
   if (connection.isSilent) return { state: 'unknown', text: t.stateUnknown };
+  if (failure) return { state: 'unknown', text: t.stateUnknown };
   if (!urgent) return { state: 'wait', text: t.checking };
   if (urgent.length) return { state: 'bad', text: t.needsYou(urgent.length) };
-  if (!isComplete(status)) return { state: 'unknown', text: t.unchecked };
+  if (!status?.complete) return { state: 'unknown', text: t.unchecked };
 
   const silenced = others.filter((problem) => problem.silencedUntil);
   if (silenced.length) return { state: 'off', text: t.onlySilenced(silenced.length) };
-  if (status?.inProgress?.length) return { state: 'good', text: t.onlyProgress };
-  return { state: 'good', text: others.length ? t.watchOnly : t.well };
+  if (status.inProgress?.length) return { state: 'good', text: t.onlyProgress };
+  if (others.length) return { state: 'good', text: t.watchOnly };
+  return { state: 'good', text: status.namespace ? t.namespaceWell(status.namespace) : t.well };
 }
 
 const keyOf = ({ object = {}, title }) => [object.kind, object.namespace, object.name, title].join('/');
 
-function card(problem, { title, buttons = [] } = {}) {
+/** The console has plainer titles for some causes. For the others, the server knows more. */
+const titleOf = ({ object, pod, title }) => t.podCauses[pod?.cause]?.(pod.service ?? object.name) ?? title;
+
+function card(problem, mends = [], title = titleOf(problem)) {
   const href = problem.object ? linkToKind(problem.object.kind, problem.object) : problem.code?.startsWith('Site') && '#/sites';
-  return problemCard(title ? { ...problem, title } : problem, { href, key: keyOf(problem), buttons: [buttons, href && link(t.details, href)] });
+  return problemCard({ ...problem, title }, { href, key: keyOf(problem), buttons: [mends, logLink(problem), href && link(t.details, href)] });
 }
 
 /** A problem's object, title and first reason, which open to the rest of its card. */
 function line(problem, mends) {
   const { severity, object, reasons: [reason, ...reasons], silencedUntil } = problem;
-  const title = mends?.title ?? problem.title;
+  const title = titleOf(problem);
   return h('details', { class: `problem ${severity}`, key: keyOf(problem) },
     h('summary', {}, icon('bad'),
       h('span', {},
         aboutObject(object, silencedUntil ? t.silenced(title) : title), ' ',
         reason && h('span', { class: 'quiet' }, prose(reason)))),
-    card({ ...problem, title: undefined, reasons }, { buttons: mends?.buttons }));
+    card({ ...problem, reasons }, mends, null));
 }
 
-/** The buttons that may mend a problem, the most helpful first, and a title for people who know no Kubernetes. */
-async function mendsFor({ object }) {
-  if (object?.kind === 'Node') {
-    const node = await getLocal(pathOf(resourceOf('Node'), undefined, object.name));
-    const closed = node.spec.unschedulable && (await may('patch', '', 'nodes'));
-    return { buttons: closed ? [button(t.uncordon, () => cordon(object.name, false), { look: 'primary', key: 'uncordon' })] : [] };
-  }
-  const pod = await illPodOf(object);
-  const workload = pod ? await ownerOf(pod) : object;
-  const cause = pod && causeOf(pod)?.cause;
+/** The buttons that may mend a problem, the most helpful first. */
+async function mendsFor({ code, object: workload, pod }) {
   const buttons = [];
+  if (code === 'NodeCordoned' && (await may('patch', '', 'nodes'))) {
+    buttons.push(button(t.uncordon, () => cordon(workload.name, false), { look: 'primary', key: 'uncordon' }));
+  }
   if (['Deployment', 'StatefulSet', 'DaemonSet'].includes(workload?.kind)) {
     if ((await verbsOf(workload)).includes('undo')) buttons.push(verbButton('undo', workload, { look: 'primary' }));
   }
-  const hasLog = pod && [...(pod.status.containerStatuses ?? []), ...(pod.status.initContainerStatuses ?? [])].some((one) => one.containerID || one.lastState?.terminated);
-  const container = hasLog && pod.spec.containers.length + (pod.spec.initContainers?.length ?? 0) > 1 && failingContainer(pod);
-  if (hasLog) buttons.push(link(container ? t.logOf(container) : t.log, linkToKind('Pod', pod.metadata, 'log')));
-  if (cause === 'image' && (await may('create', '', 'nodes/proxy'))) buttons.push(link(t.uploadImage, '#/images'));
-  return { title: PLAIN_CAUSES.includes(cause) ? t.causes[cause](workload.name)[0] : undefined, buttons };
-}
-
-/** The pod that a problem is about, or one of a workload's that does not work. */
-async function illPodOf({ kind, namespace, name } = {}) {
-  if (kind === 'Pod') return getLocal(pathOf(resourceOf('Pod'), namespace, name));
-  if (!['Deployment', 'StatefulSet', 'DaemonSet', 'ReplicaSet', 'Job'].includes(kind)) return undefined;
-  const { spec } = await getLocal(pathOf(resourceOf(kind), namespace, name));
-  const labelSelector = labelsOf(spec.selector?.matchLabels);
-  const pods = await getLocal(`${pathOf(resourceOf('Pod'), namespace)}${query({ labelSelector, limit: PODS_SEARCHED })}`);
-  return pods.items.find(causeOf);
+  if (pod?.cause === 'imageMissing' && (await may('create', '', 'nodes/proxy'))) buttons.push(link(t.uploadImage, '#/images'));
+  return buttons;
 }
 
 function nodeCard({ href, title, state }, load) {

@@ -58,7 +58,7 @@ const AFFECTED_SHOWN = 5;
 
 /** What is wrong with an object, why, and what to do; then buttons. Without a `title`, the object is not named either. */
 export function problemCard(problem, { href, key, buttons } = {}) {
-  const { severity, object, title, reasons, fix, said, more, affected = [], silencedUntil } = problem;
+  const { severity, object, title, reasons, fix, said, affected = [], silencedUntil } = problem;
   const commands = fix.map((step) => step.command).filter(Boolean);
   return h('article', { class: `card problem ${severity}`, key },
     title && object && h('p', { class: 'quiet' }, objectName(object)),
@@ -66,7 +66,6 @@ export function problemCard(problem, { href, key, buttons } = {}) {
     reasons.map((reason) => h('p', {}, prose(reason))),
     affected.length > 0 && h('p', { class: 'quiet' }, t.affects(affected.slice(0, AFFECTED_SHOWN).map(objectName), affected.length - AFFECTED_SHOWN)),
     silencedUntil && h('p', { class: 'quiet' }, t.silencedUntil(new Date(silencedUntil).toLocaleString())),
-    more > 0 && h('p', { class: 'quiet' }, t.morePods(more)),
     fix.map((step) => step.advice && h('p', { class: 'advice' }, prose(step.advice.replace(/[^.!?]$/, '$&.')))),
     buttons && h('div', { class: 'actions' }, buttons),
     said && h('details', { key: 'said' }, h('summary', {}, t.said), h('p', {}, prose(said))),
