@@ -2,10 +2,14 @@
 
 mod applications;
 mod browser;
+mod controls;
+mod input;
 mod interruptions;
+mod judgement;
 mod one_shots;
 mod operations;
 mod paste;
+mod site_faults;
 mod sites;
 
 use crate::busybox;
@@ -19,6 +23,7 @@ use applications::{
 };
 use browser::Browser;
 use interruptions::{a_log_resumes_and_is_searched_whole, a_silent_node_is_not_shown_as_well};
+use judgement::the_pages_show_the_servers_judgement;
 use one_shots::a_crashed_service_is_no_one_shot;
 use operations::operations_outlast_their_client_and_their_leader;
 use paste::{
@@ -26,6 +31,7 @@ use paste::{
     applying_is_bounded_and_lends_no_rights,
 };
 use serde_json::json;
+use site_faults::a_site_loses_a_server_and_then_its_quorum;
 use sites::a_hub_shows_approves_and_revokes_sites;
 
 tests![
@@ -35,6 +41,8 @@ tests![
     a_wide_window_works_with_applications_through_an_agent,
     a_device_stays_signed_in_until_it_is_revoked,
     a_desk_shows_seven_problems_and_tables,
+    the_pages_show_the_servers_judgement,
+    a_site_loses_a_server_and_then_its_quorum,
     a_silent_node_is_not_shown_as_well,
     a_log_resumes_and_is_searched_whole,
     a_crashed_service_is_no_one_shot,

@@ -91,7 +91,7 @@ impl Browser {
     }
 
     /// The result of a command; null if it failed, as while the page changes.
-    fn call(&self, method: &str, parameters: Value) -> Value {
+    pub fn call(&self, method: &str, parameters: Value) -> Value {
         let id = self.requests.get() + 1;
         self.requests.set(id);
         let mut request = json!({"id": id, "method": method, "params": parameters});
