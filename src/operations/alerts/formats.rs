@@ -194,6 +194,8 @@ pub fn json(notification: &Notification, cluster: &str, size: Size) -> Post {
         reasons: Vec::new(),
         fix: Vec::new(),
         affected: Vec::new(),
+        backup_of: Vec::new(),
+        pod: None,
         ..problem.clone()
     };
     let problems = match size {
