@@ -134,11 +134,16 @@ fn a_revoked_device_is_named(browser: &Browser, node: &TestNode) {
 
 fn a_phone_notices_a_silence(browser: &Browser, lab: &Lab, desk: usize) {
     let node = &lab.nodes[0];
-    browser.see_mark(&node.name, "icon");
+    browser.go(&format!("object/-/v1/nodes/-/{}", node.name));
+    browser.see("Take no new pods");
+    browser.see("leads");
     lab.plug(desk, false);
     browser.see("No connection to the cluster");
-    browser.see("The state is unknown");
     browser.see_mark(&node.name, "unknown");
+    browser.press("Take no new pods");
+    browser.see("there is no connection, so nothing was sent");
+    browser.go("");
+    browser.see("The state is unknown");
 
     node.kubectl(&["cordon", &node.name]).must();
     lab.plug(desk, true);

@@ -49,6 +49,7 @@ pub fn a_site_loses_a_server_and_then_its_quorum() {
     an_upload_passes_a_dead_node(browser, &fleet, &names[2]);
     a_dead_node_is_drained(browser, &fleet, &names[1]);
 
+    browser.resize(PHONE.0, PHONE.1);
     browser.go(&format!("object/-/v1/nodes/-/{}", names[0]));
     browser.see("Take no new pods");
     fleet.lab.nodes[boards[2]].kill_hard();
