@@ -110,7 +110,7 @@ fn current_pods<'a>(
         .collect()
 }
 
-pub fn has_ready_node(state: &ClusterState, pod: &PodView) -> bool {
+fn has_ready_node(state: &ClusterState, pod: &PodView) -> bool {
     let name = pod.spec.node_name.clone().unwrap_or_default();
     state
         .nodes

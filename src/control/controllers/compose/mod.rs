@@ -103,7 +103,8 @@ impl Controller for ComposeProjects {
         }
 
         let leaving = dependencies::leaving(state, &pods);
-        let gated = gated.filter(|pod| !dependencies::is_removed(state, pod));
+        let gated = gated
+            .filter(|pod| !dependencies::is_removed(state, pod) && !stops::is_surplus(state, pod));
         actions.extend(gated.filter_map(|pod| match check(state, pod, &leaving) {
             Ok(options) => Some(lift_gate(state, pod, &options, &record)),
             Err(wait) => explain(pod, &wait),

@@ -58,6 +58,12 @@ pub fn in_progress<'a>(state: &'a ClusterState, pod: &'a PodView) -> Option<&'a 
         .map(|(other, _)| other)
 }
 
+/// A stopped pod's successor is deleted only a moment after its Deployment has been scaled down, and must not start meanwhile.
+pub fn is_surplus(state: &ClusterState, pod: &PodView) -> bool {
+    replica_set(state, pod).is_some()
+        && deployment(state, pod).is_some_and(|deployment| deployment.replicas == Some(0))
+}
+
 /// Scales the Deployment down when the last of its stopped pods has ended.
 pub fn scale_down(state: &ClusterState, pod: &PodView) -> Option<Action> {
     let packed = deployment(state, pod)?;

@@ -399,3 +399,13 @@ fn a_stopped_pod_goes_when_its_service_changes() {
         );
     }
 }
+
+#[test]
+fn the_successor_in_a_stopped_service_keeps_its_gate() {
+    let successor = json!({"metadata": {"labels": {SERVICE: "db"}, "ownerReferences": owners("ReplicaSet", "set")}});
+    for (replicas, starts) in [(1, true), (0, false)] {
+        let actions = reconcile(&json!({"web": successor, "db": {"spec": {"replicas": replicas}}}));
+        let lifts_gate = |action: &Action| matches!(action, Action::StrategicPatch { patch, .. } if patch["spec"]["schedulingGates"].is_array());
+        assert_eq!(actions.iter().any(lifts_gate), starts, "{actions:?}");
+    }
+}
