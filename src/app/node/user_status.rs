@@ -2,8 +2,8 @@
 
 use crate::user_client::Factory;
 use axum::body::Body;
-use coracle_api::status::{ApiError, ApiResult, json_response};
 use coracle_api::User;
+use coracle_api::status::{ApiError, ApiResult, json_response};
 use coracle_diagnosis::user_status::{UserStatus, UserStatusError};
 use http::{Method, Request, Response};
 use serde_json::json;

@@ -66,7 +66,9 @@ impl<'a> Orders<'a> {
 
     /// The verbs that would do something to the application, or to this workload of it.
     pub async fn verbs(&mut self, namespace: &str, name: Option<&str>) -> Result<Vec<Verb>, Error> {
-        let offers = coracle_applications::offers(&self.client, namespace, name).await;
+        // A page asks often, also without a quorum.
+        let client = self.client.clone().with_cached_reads();
+        let offers = coracle_applications::offers(&client, namespace, name).await;
         let mut verbs = Vec::new();
         for (verb, rights) in offers.map_err(task::refusal)? {
             verbs.extend(self.rights.has_all(&rights).await?.then_some(verb));

@@ -312,6 +312,13 @@ fn pastes_manifests(browser: &Browser, node: &TestNode) {
     browser.see("2 of 2 ready");
 
     browser.press("blog");
+    for label in ["One copy fewer", "One copy fewer", "Apply", "Back", "Start"] {
+        browser.press(label);
+    }
+    browser.see("The start of news is done.");
+    browser.see("2 of 2 ready");
+
+    browser.press("blog");
     fill(browser, "input[name='$TOWN']", "Hull");
     fill(browser, "input[name=image]", "test.local/busybox:1");
     browser.press("Save");

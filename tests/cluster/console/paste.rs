@@ -425,7 +425,11 @@ fn requests_are_bounded(browser: &Browser, node: &TestNode) {
 
     preview(browser, "default", &config_maps(201));
     browser.see("Line 801 more than 200 objects");
-    preview(browser, "default", &"# A long comment.\n".repeat(120_000));
+    preview(
+        browser,
+        "default",
+        &format!("{}\n", "#".repeat(1000)).repeat(2100),
+    );
     browser.see("the text is too large: at most 2097152 bytes");
 
     let one = config_maps(1);

@@ -39,7 +39,7 @@ pub fn of(steps: &[Step], namespace: &str) -> BTreeSet<Right> {
         match step {
             Step::Stop(_) | Step::Kill(_) | Step::Start { .. } => needs.push(SCALE),
             Step::Restart { .. } => {
-                needs.extend([SCALE, &[("get", "pods/exec"), ("create", "pods/exec")]])
+                needs.extend([SCALE, &[("get", "pods/exec"), ("create", "pods/exec")]]);
             }
             Step::RemoveOneOffs => needs.push(DELETE_PODS),
             Step::Remove(_) => {
