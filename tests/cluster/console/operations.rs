@@ -1,4 +1,4 @@
-//! Each operation on an application ends the same from the command line and from the console, without its client and its leader.
+//! Each operation on an application or a node ends the same from the command line and from the console, without its client and its leader.
 
 use super::Browser;
 use super::applications::link;
@@ -6,7 +6,7 @@ use crate::busybox;
 use crate::common::background::Background;
 use crate::common::host::require_programs;
 use crate::common::registry::Registry;
-use crate::common::{CommandResult, TestNode, coracle, eventually, seen};
+use crate::common::{CommandResult, TestNode, coracle, eventually, seen, wait_for_output};
 use crate::lab::Lab;
 use serde_json::{Value, json};
 use std::fs;
@@ -62,6 +62,28 @@ spec:
       containers: [{name: c, image: 'registry.invalid/shop:1', command: [sh, -c, 'cat /etc/mark; echo; sleep 9999']}]
 ";
 
+/// It starts on NODE, and its budget holds it there.
+const GUEST: &str = r"
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: guest}
+spec:
+  selector: {matchLabels: {app: guest}}
+  template:
+    metadata: {labels: {app: guest}}
+    spec:
+      affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - {weight: 100, preference: {matchFields: [{key: metadata.name, operator: In, values: [NODE]}]}}
+      containers: [{name: c, image: coracle.local/hello}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: guest}
+spec: {maxUnavailable: 0, selector: {matchLabels: {app: guest}}}
+";
+
 #[derive(Clone, Copy, Debug)]
 enum Client {
     CommandLine,
@@ -94,6 +116,7 @@ pub fn operations_outlast_their_client_and_their_leader() {
                 .stdout,
             ""
         );
+        site.drains(client);
     }
     site.browser.assert_without_exceptions();
 }
@@ -186,6 +209,12 @@ impl Site {
         }
 
         self.browser.open(&self.console);
+        if button.starts_with("Empty") {
+            for label in ["Nodes", &self.lab.nodes[AGENT].name, button, "Empty it"] {
+                self.browser.press(label);
+            }
+            return None;
+        }
         self.browser.press("Apps");
         self.browser.press("shop");
         if button.starts_with("Undo") {
@@ -205,6 +234,7 @@ impl Site {
         fs::write(&hold, "").unwrap();
         let command = self.order(client, line, button);
         self.await_event(middle);
+        assert_eq!(self.operations()[0]["state"], "running");
         self.kill_client_and_leader(command);
 
         fs::remove_file(&hold).unwrap();
@@ -215,7 +245,6 @@ impl Site {
         drop(command);
         self.browser.open("about:blank");
         let leader = self.lab.await_voters(0, 3);
-        assert_eq!(self.operations()[0]["state"], "running");
         self.lab.nodes[leader].kill_hard();
 
         let asked = (leader + 1) % 3;
@@ -303,5 +332,28 @@ impl Site {
         self.interrupt(client, "app undo shop web", "Undo last change", "web stops");
         self.await_event("web runs");
         assert_eq!(self.take_events(), format!("web stops, web runs {mark}"));
+    }
+
+    fn drains(&mut self, client: Client) {
+        let name = self.lab.nodes[AGENT].name.clone();
+        self.server().apply(&GUEST.replace("NODE", &name));
+        self.call("rollout status deployment/guest").must();
+
+        let command = self.order(
+            client,
+            &format!("node maintenance {name}"),
+            "Empty for maintenance",
+        );
+        wait_for_output(|| self.call("node maintenance"), &["disruption budget"]);
+        self.kill_client_and_leader(command);
+        self.call("delete pdb guest").must();
+        wait_for_output(
+            || self.call("node maintenance"),
+            &["It is safe to switch off"],
+        );
+        assert!(!self.call("get pods -o wide").must().stdout.contains(&name));
+
+        self.call(&format!("node maintenance {name} --end")).must();
+        self.call("delete deployment guest").must();
     }
 }
