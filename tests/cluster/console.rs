@@ -1,7 +1,7 @@
 //! The console in a real browser.
 
 mod applications;
-mod browser;
+pub mod browser;
 mod controls;
 mod input;
 mod interruptions;

@@ -40,6 +40,7 @@ mod maintenance;
 mod memory_cap;
 mod moves;
 mod operators;
+mod ordering;
 mod outside;
 mod overlay;
 mod partitions;
@@ -53,6 +54,7 @@ mod replica;
 mod restores;
 mod secrets;
 mod services;
+mod site_orders;
 mod stranger;
 mod thin_links;
 mod tls;
@@ -97,6 +99,7 @@ fn main() -> std::process::ExitCode {
         identities,
         hosts,
         hub,
+        site_orders,
         claim_restores,
         claim_schedules,
         clocks,

@@ -7,6 +7,7 @@ pub mod application;
 mod operation;
 pub mod plan;
 pub mod progress;
+pub mod site;
 
 pub use operation::{Failure, Note, Operation, Part, State, Subject};
 
@@ -25,6 +26,7 @@ pub const VERBS_PATH: &str = "/coracle/operations/verbs";
 #[serde(rename_all = "camelCase")]
 pub enum Order {
     Application(application::Order),
+    Site(site::Order),
 }
 
 impl From<application::Order> for Order {

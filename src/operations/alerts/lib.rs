@@ -18,6 +18,7 @@ mod pacing;
 mod sender;
 mod settings;
 mod site_groups;
+pub mod stored_silences;
 #[cfg(test)]
 mod tests;
 mod webhook;

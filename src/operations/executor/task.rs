@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub enum Task {
     Application(coracle_applications::Task),
+    Site(Box<coracle_hub::rename::Task>),
 }
 
 /// `client` is the user's, here and below.
@@ -19,6 +20,10 @@ pub async fn plan(client: &Client, order: &Order) -> Result<Plan<Task>, Error> {
         Order::Application(order) => {
             let planned = coracle_applications::plan(client, order).await;
             planned.map(|plan| plan.map(Task::Application))
+        }
+        Order::Site(order) => {
+            let planned = coracle_hub::rename::plan(client, order).await;
+            planned.map(|plan| plan.map(|task| Task::Site(Box::new(task))))
         }
     };
     planned.map_err(refusal)
@@ -38,6 +43,7 @@ impl Task {
     pub async fn run(&self, client: &Client, progress: &Progress) -> Result<(), anyhow::Error> {
         match self {
             Task::Application(task) => task.run(client, progress).await,
+            Task::Site(task) => Box::pin(task.run(client, progress)).await,
         }
     }
 
@@ -49,6 +55,7 @@ impl Task {
     ) -> Result<(), anyhow::Error> {
         match self {
             Task::Application(task) => task.clean_up(client, progress).await,
+            Task::Site(_) => Ok(()),
         }
     }
 }

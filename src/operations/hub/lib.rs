@@ -16,6 +16,7 @@ pub mod overview;
 mod problems;
 pub mod protocol;
 pub mod proxy;
+pub mod rename;
 pub mod report;
 pub mod restore;
 pub mod rollout;

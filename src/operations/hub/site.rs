@@ -1,8 +1,13 @@
 //! The kind `Site`: a hub's record of one site.
 
 use crate::report::Report;
+use crate::secrets::StateError;
+use anyhow::ensure;
+use coracle_api::server::sites::FORGET_ANNOTATION;
+use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -138,6 +143,48 @@ impl Site {
     pub fn condition(&self, kind: &str) -> Option<&Condition> {
         let mut conditions = self.status.conditions.iter();
         conditions.find(|condition| condition.kind == kind && condition.status == "True")
+    }
+
+    /// A site that is revoked or cloned needs `force`.
+    pub fn ensure_approvable(&self, force: bool) -> Result<(), anyhow::Error> {
+        if force || self.was_approved() {
+            return Ok(());
+        }
+
+        let name = self.name();
+        ensure!(
+            self.spec.approval != Approval::Revoked,
+            "the site {name} is revoked; --force lets everybody in who has its key"
+        );
+        ensure!(
+            self.condition(CLONED).is_none(),
+            "several clusters have the key of {name}; separate them with `coracle site revoke --reenrol {name}`"
+        );
+        Ok(())
+    }
+
+    /// Fails if another Site has taken the name, or if this one has been revoked since it was read.
+    pub async fn delete(&self, client: &Client) -> Result<(), ClientError> {
+        // The API refuses to delete a revoked site without this mark. It stays revoked if the caller ends in between.
+        if self.spec.approval == Approval::Revoked {
+            let patch = json!({"metadata": {"annotations": {FORGET_ANNOTATION: self.uid()}}});
+            client
+                .patch::<Site>(None, self.name(), None, PatchType::Merge, &patch)
+                .await?;
+        }
+
+        let params = DeleteParams {
+            precondition_uid: self.metadata.uid.clone(),
+            ..DeleteParams::default()
+        };
+        client.delete::<Site>(None, self.name(), &params).await
+    }
+}
+
+pub async fn all_sites(client: &Client) -> Result<Vec<Site>, StateError> {
+    match client.list(None, &ListParams::default()).await {
+        Err(error) if error.is_not_found() => Err(StateError::NoHub),
+        listed => Ok(listed?.0),
     }
 }
 

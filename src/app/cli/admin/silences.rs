@@ -3,7 +3,8 @@
 use super::setting_changes::SettingChanges;
 use super::setting_flags::{Given, merge_list};
 use anyhow::{Context, ensure};
-use coracle_client::{Client, ClientError, server_time};
+use coracle_alerts::stored_silences::{Records, load, update};
+use coracle_client::{Client, server_time};
 use coracle_diagnosis::cluster::ask;
 use coracle_diagnosis::cluster::daily_hours::DailyHours;
 use coracle_diagnosis::cluster::silences::{
@@ -19,11 +20,7 @@ use coracle_kubectl::print::table_args::TableArgs;
 use coracle_kubectl::resource_args;
 use coracle_object::duration::parse_seconds;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ConfigMap;
-use std::collections::BTreeMap;
 
-/// Of a write that conflicts with other users' writes.
-const ATTEMPTS_MAX: usize = 20;
 /// The longest name of an object.
 const NAME_BYTES_MAX: usize = 253;
 
@@ -123,9 +120,6 @@ pub(super) fn parse_duration(text: &str) -> Result<i64, String> {
     Ok(seconds)
 }
 
-/// The entries of the ConfigMap.
-type Records = BTreeMap<String, String>;
-
 #[derive(Default)]
 struct Matcher {
     code: Option<String>,
@@ -185,41 +179,6 @@ async fn resolve(session: &Session, typed: &str) -> Result<ObjectName, anyhow::E
         ""
     };
     Ok(ObjectName::new(&target.resource.kind, namespace, &name))
-}
-
-/// The ConfigMap without its expired silences. It is empty if it does not exist.
-async fn load(client: &Client, now: i64) -> Result<ConfigMap, ClientError> {
-    let mut stored = match client.get::<ConfigMap>(Some(NAMESPACE), NAME).await {
-        Err(error) if error.is_not_found() => ConfigMap::default(),
-        found => found?,
-    };
-    if let Some(records) = &mut stored.data {
-        records.retain(|_, json| {
-            !Silence::parse(json, now).is_ok_and(|silence| !silence.is_active(now))
-        });
-    }
-    Ok(stored)
-}
-
-async fn update(
-    client: &Client,
-    now: i64,
-    change: impl Fn(&mut Records) -> Result<(), anyhow::Error>,
-) -> Result<(), anyhow::Error> {
-    for _ in 0..ATTEMPTS_MAX {
-        let mut stored = load(client, now).await?;
-        change(stored.data.get_or_insert_default())?;
-
-        let written = match stored.metadata.name.replace(NAME.to_owned()) {
-            Some(_) => client.replace(Some(NAMESPACE), NAME, &stored).await,
-            None => client.create(Some(NAMESPACE), &stored).await,
-        };
-        match written {
-            Err(error) if error.is_conflict() => {}
-            written => return Ok(written.map(drop)?),
-        }
-    }
-    anyhow::bail!("others keep changing the silences: try again")
 }
 
 pub async fn add(session: &Session, args: SilenceArgs) -> Result<(), anyhow::Error> {
@@ -304,32 +263,6 @@ pub async fn end(session: &Session, args: UnsilenceArgs) -> Result<(), anyhow::E
         }
     );
     Ok(())
-}
-
-/// Moves an object's silences to another object, or ends them.
-pub async fn transfer(
-    client: &Client,
-    from: &ObjectName,
-    to: Option<ObjectName>,
-) -> Result<(), anyhow::Error> {
-    let now = server_time::ask(client).await?.as_second();
-    update(client, now, |records| {
-        for (key, json) in records.clone() {
-            let parsed = Silence::parse(&json, now).ok();
-            let Some(mut silence) = parsed.filter(|silence| silence.object.as_ref() == Some(from))
-            else {
-                continue;
-            };
-
-            records.remove(&key);
-            if to.is_some() {
-                silence.object.clone_from(&to);
-                records.insert(key, serde_json::to_string(&silence)?);
-            }
-        }
-        Ok(())
-    })
-    .await
 }
 
 pub async fn list(client: &Client, table: TableArgs) -> Result<(), anyhow::Error> {

@@ -35,7 +35,7 @@ export function askAbout({ warnings, steps, notes = [] }, { title, why, agree, l
   return ask(title, text, agree, warnings.length ? 'danger' : look);
 }
 
-/** Resolves when the operation is ordered or given up. With `isHarmless` in the `question`, only a warning makes it ask. */
+/** Resolves to whether the operation is ordered. With `isHarmless` in the `question`, only a warning makes it ask. */
 export async function order(body, question) {
   const preview = await previewOf(`${PATH}/preview`, body);
   if (!preview) return;
@@ -43,7 +43,7 @@ export async function order(body, question) {
   if (needsConsent && !(await askAbout(preview, question))) return;
 
   const submit = () => get(PATH, { method: 'POST', body: { order: body, accepted: preview.warnings } });
-  await attempt(submit, (operation) => (reportEnd(operation), t.operation.begun(operation.title)));
+  return attempt(submit, (operation) => (reportEnd(operation), t.operation.begun(operation.title)));
 }
 
 /** It goes on when the user opens another page. A failure stays in the status until somebody dismisses it. */

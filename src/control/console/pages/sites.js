@@ -7,9 +7,11 @@ import { icon, mark } from './icons.js';
 import { linkToKind, pathOf, resourceOf } from './kinds.js';
 import { byName, emptyText, filterBar, heading } from './lists.js';
 import { title } from './object.js';
-import { ask, attempt, button, facts, gauge, isWide, labelList, link, memo, problemCard, prose, rows, section } from './parts.js';
+import { followOperations } from './operations.js';
+import { ask, attempt, button, facts, gauge, isWide, labelList, link, memo, problemCard, rows, section } from './parts.js';
 import { poll } from './poll.js';
 import { siteCauses } from './site_causes.js';
+import { namesakeOf, renameButtons } from './site_renaming.js';
 import { column, sorted, table } from './table.js';
 import { texts as t } from './texts.js';
 
@@ -119,12 +121,6 @@ const COLUMNS = [
 /** A phone cuts a long name in the middle, because only its end tells a replacement board from the old one. */
 const withVisibleEnd = (name) => (name.length > 2 * SUFFIX_CHARS ? [h('span', {}, name.slice(0, -SUFFIX_CHARS)), h('span', { class: 'end' }, name.slice(-SUFFIX_CHARS))] : name);
 
-/** The hub adds the start of a new site's key to a name that is taken. */
-function replacementHint({ metadata: { name }, spec }) {
-  const [, taken, suffix] = /^(.+)-(\w{6,})$/.exec(name) ?? [];
-  return spec.approval === 'Pending' && suffix && spec.key.startsWith(suffix) && t.mayReplace(name, taken);
-}
-
 const describe = ({ metadata, mark: state, stateText, problemsText, release, version, contact }) => ({
   key: metadata.uid, href: linkToKind('Site', metadata), state, title: withVisibleEnd(metadata.name), side: contact,
   detail: [stateText, problemsText, release && t.withRelease(release), version].filter(Boolean).join(' · '),
@@ -135,6 +131,7 @@ const warning = (message) => message && h('p', { class: 'banner bad', role: 'ale
 export function sites(page) {
   const collection = page.follow(pathOf(SITE));
   const followed = followLive(page);
+  const operations = followOperations(page, { kind: 'Site' });
   const summaries = memo((generation, live, error) => collection.all.map((one) => summarize(one, live, error)).sort(worstFirst));
   const select = memo((all, state, search) => {
     const words = search.toLowerCase().split(/\s+/);
@@ -152,6 +149,7 @@ export function sites(page) {
     const found = select(all, only, search);
     return [
       heading(t.sites, collection),
+      operations.banners(),
       all.length > 0 && warning(error?.message ?? followed.live?.rolloutError),
       followed.live?.rollouts.map((rollout) => rolloutCard(rollout, all)),
       followed.live && steering(followed, page.state.maySteer),
@@ -217,15 +215,16 @@ export function site(page) {
     const { mayChange, mayApprove, mayOpen } = page.state;
     const error = followed.error ?? collection.error;
     const summary = summarize(current, followed.live, error);
-    const hint = replacementHint(current);
+    const namesake = namesakeOf(current);
     return [
       title({ kind: 'Site', name }, summary.mark),
       warning(error?.message),
       h('p', { key: 'state' }, h('strong', {}, summary.stateText), '. ', t.siteAdvice[summary.state]),
-      hint && h('div', { class: 'banner', key: 'replacement' }, h('p', {}, prose(hint))),
+      namesake && h('div', { class: 'banner', key: 'replacement' }, h('p', {}, t.mayReplace(namesake))),
       summary.silencedUntil && h('p', { class: 'quiet', key: 'silenced' }, t.silencedUntil(new Date(summary.silencedUntil).toLocaleString())),
       h('div', { class: 'actions', key: 'actions' },
         mayApprove && ['Pending', 'Restored'].includes(spec.approval) && button(t.approve, () => approve(current), { look: 'primary', key: 'approve' }),
+        mayApprove && spec.approval === 'Pending' && renameButtons(current),
         mayOpen && spec.approval === 'Approved' && ['view', 'admin'].includes(status?.access?.toLowerCase()) && link(t.openSite, consoleOf(name, 'applications'), 'button primary'),
         link(mayChange ? t.edit : 'YAML', linkToKind('Site', metadata, 'edit')),
         mayApprove && spec.approval !== 'Revoked' && button(t.revoke, () => revoke(current), { look: 'danger', key: 'revoke' })),

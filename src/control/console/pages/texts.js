@@ -295,7 +295,12 @@ export const texts = {
   sureResume: 'Resume the rollouts?',
   sureResumeWhy: 'More sites will take the newest release.',
   staysStopped: (number) => `The pause ends, but release ${number} stays stopped.`,
-  mayReplace: (name, taken) => `The name ${taken} was taken. If this board replaces that site, run \`coracle site approve ${name} --replace ${taken}\`. Approve makes it a separate site.`,
+  mayReplace: (taken) => `The name ${taken} was taken. If this board replaces that site, press Replace. Approve makes it a separate site.`,
+  siteRenaming: {
+    rename: { agree: 'Rename', title: (name) => `Approve ${name} under another name?`, label: 'New name' },
+    replace: { agree: 'Replace', title: (name) => `Approve ${name} in place of another site?`, label: 'The site that it replaces' },
+    next: 'Next',
+  },
   openSite: 'Open this site',
   insideSite: (name) => `You see site ${name}, as far as it allows.`,
   toHub: 'Back to the hub',

@@ -1,16 +1,20 @@
 //! `coracle site approve`, `revoke` and `remove` on a hub, and `identity` at a site.
 
-use super::rename::{move_silences, rename, replace, update_rollouts};
+use crate::admin::operation;
 use crate::admin::up::hub_args::parse_site_name;
 use anyhow::{Context, ensure};
+use coracle_alerts::stored_silences;
 use coracle_api::server::sites::FORGET_ANNOTATION;
-use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType};
-use coracle_hub::secrets::{self, NAMESPACE, SITE_KEY, StateError};
-use coracle_hub::site::{CLONED, REENROL_ANNOTATION};
+use coracle_client::{Client, ClientError, DeleteParams, PatchType, server_time};
+use coracle_diagnosis::problem::ObjectName;
+use coracle_hub::rollout::RolloutState;
+use coracle_hub::secrets::{self, NAMESPACE, SITE_KEY};
+use coracle_hub::site::{REENROL_ANNOTATION, all_sites};
 use coracle_hub::{Approval, Site};
 use coracle_kubectl::Outcome;
-use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};
+use coracle_orders::{Order, site};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 use std::process::ExitCode;
@@ -74,9 +78,10 @@ pub struct ApproveArgs {
 }
 
 pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
-    let client = client.connect()?.client;
+    let session = client.connect()?;
+    let client = session.client.clone();
     match verb {
-        Verb::Approve(args) => approve(&client, &args).await?,
+        Verb::Approve(args) => approve(&session, &args).await?,
         Verb::Revoke { names, reenrol } => {
             for site in named(&all_sites(&client).await?, &names)? {
                 set_approval(&client, site, Approval::Revoked, reenrol).await?;
@@ -87,13 +92,6 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
         Verb::Identity { reset, output } => identity(&client, reset, output).await?,
     }
     Ok(ExitCode::SUCCESS)
-}
-
-pub(super) async fn all_sites(client: &Client) -> Result<Vec<Site>, StateError> {
-    match client.list(None, &ListParams::default()).await {
-        Err(error) if error.is_not_found() => Err(StateError::NoHub),
-        listed => Ok(listed?.0),
-    }
 }
 
 fn named<'a>(sites: &'a [Site], names: &[String]) -> Result<Vec<&'a Site>, anyhow::Error> {
@@ -140,23 +138,12 @@ impl ApproveArgs {
                 "the site {name} has another key, so it is not the cluster that you mean; `coracle status` there shows its name"
             );
         }
-        if self.force || site.was_approved() {
-            return Ok(());
-        }
-
-        ensure!(
-            site.spec.approval != Approval::Revoked,
-            "the site {name} is revoked; --force lets everybody in who has its key"
-        );
-        ensure!(
-            site.condition(CLONED).is_none(),
-            "several clusters have the key of {name}; separate them with `coracle site revoke --reenrol {name}`"
-        );
-        Ok(())
+        site.ensure_approvable(self.force)
     }
 }
 
-async fn approve(client: &Client, args: &ApproveArgs) -> Result<(), anyhow::Error> {
+async fn approve(session: &Session, args: &ApproveArgs) -> Result<(), anyhow::Error> {
+    let client = &session.client;
     let sites = all_sites(client).await?;
     let chosen = args.select(&sites)?;
     if args.all
@@ -178,17 +165,26 @@ async fn approve(client: &Client, args: &ApproveArgs) -> Result<(), anyhow::Erro
         }
 
         let name = args.new_name().unwrap_or(site.name());
-        if args.replace.is_some() {
-            replace(client, site, name, &sites).await?;
-        } else if name == site.name() {
-            // The API refuses to approve a revoked site in one step.
-            if site.spec.approval == Approval::Revoked {
-                set_approval(client, site, Approval::Pending, false).await?;
-            }
-            set_approval(client, site, Approval::Approved, false).await?;
-        } else {
-            rename(client, site, name, &sites).await?;
+        if args.replace.is_some() || name != site.name() {
+            let order = site::Order {
+                name: site.name().to_owned(),
+                key: site.spec.key.clone(),
+                new_name: name.to_owned(),
+                replaces: args.replace.is_some(),
+                force: args.force,
+            };
+            // The option is the consent to the warning about the site that has the name.
+            let session = session.with_retries(None);
+            let previewed = operation::preview(&session, Order::Site(order)).await?;
+            previewed.submit().await?;
+            continue;
         }
+
+        // The API refuses to approve a revoked site in one step.
+        if site.spec.approval == Approval::Revoked {
+            set_approval(client, site, Approval::Pending, false).await?;
+        }
+        set_approval(client, site, Approval::Approved, false).await?;
         println!("site {name} approved, with the key {}", site.spec.key);
         if args.new_name().is_none() && site.is_approved() {
             mention_namesakes(name, &sites);
@@ -241,22 +237,6 @@ async fn set_approval(
         .map(drop)
 }
 
-pub(super) async fn delete(client: &Client, site: &Site) -> Result<(), ClientError> {
-    // The API refuses to delete a revoked site without this mark. It stays revoked if the command ends in between.
-    if site.spec.approval == Approval::Revoked {
-        let patch = json!({"metadata": {"annotations": {FORGET_ANNOTATION: site.uid()}}});
-        client
-            .patch::<Site>(None, site.name(), None, PatchType::Merge, &patch)
-            .await?;
-    }
-
-    let params = DeleteParams {
-        precondition_uid: site.metadata.uid.clone(),
-        ..DeleteParams::default()
-    };
-    client.delete::<Site>(None, site.name(), &params).await
-}
-
 async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), anyhow::Error> {
     let sites = all_sites(client).await?;
     let chosen = named(&sites, names)?;
@@ -268,11 +248,20 @@ async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), an
         );
     }
 
+    let now = server_time::ask(client).await?.as_second();
     for site in chosen {
-        delete(client, site).await?;
-        move_silences(client, site.name(), None).await;
-        update_rollouts(client, &|state| state.forget_site(site.name())).await;
-        println!("site {} removed", site.name());
+        let name = site.name();
+        site.delete(client).await?;
+
+        // Neither may apply to a later site with that name. A user who may remove sites need not have the rights for them.
+        let object = ObjectName::new("Site", "", name);
+        if let Err(error) = stored_silences::transfer(client, now, &object, None).await {
+            eprintln!("warning: any silences of site/{name} stay as they are: {error:#}");
+        }
+        if let Err(error) = RolloutState::update(client, |state| state.forget_site(name)).await {
+            eprintln!("warning: any skips in rollouts stay as they are: {error}");
+        }
+        println!("site {name} removed");
     }
     eprintln!(
         "A site that still runs asks for approval again; `coracle site revoke` keeps it out."

@@ -1,10 +1,10 @@
 //! `coracle site key`: the key by which sites know their hub.
 
-use super::approval::all_sites;
 use anyhow::ensure;
 use coracle_client::Client;
 use coracle_hub::Site;
 use coracle_hub::rotation::{self, HubKeys};
+use coracle_hub::site::all_sites;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, retrying};
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};

@@ -4,7 +4,6 @@ mod approval;
 mod key;
 mod kubeconfig;
 mod list;
-mod rename;
 mod rollout;
 mod show;
 mod token;

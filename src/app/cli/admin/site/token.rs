@@ -1,9 +1,9 @@
 //! `coracle site token`: the tokens with which sites ask a hub for approval.
 
-use super::approval::{all_sites, delete};
 use crate::admin::release::seconds;
 use coracle_client::Client;
 use coracle_hub::secrets::StateError;
+use coracle_hub::site::all_sites;
 use coracle_hub::token::{self, MAX_PENDING, SiteToken, Token};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
@@ -147,7 +147,7 @@ async fn remove(client: &Client, id: &str, with_pending: bool) -> Result<(), any
 
     if with_pending {
         for site in &pending {
-            delete(client, site).await?;
+            site.delete(client).await?;
             println!("site {} removed", site.name());
         }
     } else if !pending.is_empty() {
