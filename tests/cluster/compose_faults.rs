@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 tests![
-    a_restore_without_its_command_ends_at_the_next_start,
+    a_restore_without_its_command_ends_or_is_cancelled,
     a_killed_move_of_binds_can_be_repeated,
     a_move_leaves_no_data_behind,
     only_volumes_are_deleted
@@ -51,30 +51,28 @@ fn expect_everywhere(board: &Board, text: &str) {
     assert_eq!(board.inside("cat /data/f /db/f /app.conf"), text.repeat(3));
 }
 
-fn a_restore_without_its_command_ends_at_the_next_start() {
+fn a_restore_without_its_command_ends_or_is_cancelled() {
     let board = Board::start("/etc/os-release");
     let scheduling = |verb| board.coracle(&[verb, &board.lab.nodes[0].name]).must();
     // The restore's Job waits for the node.
     let abandon_restore = || {
         scheduling("cordon");
-        kill_at(&board, &RESTORE, "by itself");
+        kill_at(&board, &RESTORE, "Filling the new volume");
         for line in ["up -d", "start", "restart", "run --rm app true"] {
             board.compose(line).must_fail_with("restore still runs");
         }
     };
+    let await_start = || assert!(eventually(|| board.compose("exec app true").ok));
     write_everywhere(&board, "old");
     board.back_up();
     write_everywhere(&board, "new");
 
     // A directory that cannot be replaced is refused before anything stops.
-    let mut on_another_disk = board.command("unshare");
-    on_another_disk.args([
-        "--mount",
-        "sh",
-        "-ec",
-        r#"mount --bind data data; exec "$0" "$@""#,
-    ]);
-    run(on_another_disk.arg(program()).args(RESTORE)).must_fail_with("is a mount point");
+    let data = board.text("home/data");
+    run(board.command("mount").args(["--bind", &data, &data])).must();
+    let refused = board.coracle(&RESTORE);
+    run(board.command("umount").args(["--lazy", &data])).must();
+    refused.must_fail_with("is a mount point");
     expect_everywhere(&board, "new");
 
     abandon_restore();
@@ -82,7 +80,7 @@ fn a_restore_without_its_command_ends_at_the_next_start() {
         .coracle(&["volume", "cancel", "data", "-n", "home"])
         .must();
     scheduling("uncordon");
-    board.compose("start").must();
+    await_start();
     expect_everywhere(&board, "new");
     let namespace = board
         .coracle(&["get", "namespace", "home", "-o", "yaml"])
@@ -95,7 +93,7 @@ fn a_restore_without_its_command_ends_at_the_next_start() {
 
     abandon_restore();
     scheduling("uncordon");
-    assert!(eventually(|| board.compose("start").ok));
+    await_start();
     expect_everywhere(&board, "old");
     assert_eq!(board.read("home/data.replaced-1/f"), "new");
 
@@ -103,6 +101,25 @@ fn a_restore_without_its_command_ends_at_the_next_start() {
     write_everywhere(&board, "later");
     board.compose("restart").must();
     expect_everywhere(&board, "later");
+
+    // As after the restore of a cluster, the binds are still in the claim, and nobody has allowed that they replace files.
+    board.compose("stop").must();
+    let volume = board.lab.nodes[0].value("home", "pvc/data", "{.spec.volumeName}");
+    let claim = board.lab.nodes[0].value("home", &format!("pv/{volume}"), "{.spec.hostPath.path}");
+    fs::create_dir_all(format!("{claim}/project/data")).unwrap();
+    fs::write(format!("{claim}/project/data/f"), "saved").unwrap();
+    let pending = r#"coracle.dev/compose-restores-binds={"volume":"old","stopped":["app"],"needsConsent":true}"#;
+    board
+        .coracle(&["annotate", "namespace", "home", pending])
+        .must();
+
+    board
+        .compose("start")
+        .must_fail_with("may be newer than the backup");
+    assert_eq!(board.read("home/data/f"), "later");
+    fs::remove_file(board.path("home/data/f")).unwrap();
+    board.compose("start").must();
+    assert_eq!(board.inside("cat /data/f"), "saved");
 }
 
 fn a_killed_move_of_binds_can_be_repeated() {

@@ -61,6 +61,7 @@ mod tls;
 mod tokens;
 mod unconfirmed;
 mod upgrades;
+mod volume_orders;
 mod volume_recovery;
 mod volume_sizes;
 mod volumes;
@@ -86,6 +87,7 @@ fn main() -> std::process::ExitCode {
         backups,
         maintenance,
         cluster_backups,
+        volume_orders,
         volume_recovery,
         volume_sizes,
         compose,

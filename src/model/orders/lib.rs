@@ -8,6 +8,7 @@ mod operation;
 pub mod plan;
 pub mod progress;
 pub mod site;
+pub mod volume;
 
 pub use operation::{Failure, Note, Operation, Part, State, Subject};
 
@@ -27,6 +28,7 @@ pub const VERBS_PATH: &str = "/coracle/operations/verbs";
 pub enum Order {
     Application(application::Order),
     Site(site::Order),
+    Volume(volume::Order),
 }
 
 impl From<application::Order> for Order {

@@ -23,6 +23,8 @@ pub struct Operation {
     pub notes: Vec<Note>,
     /// Why it has failed or was cancelled.
     pub failure: Option<Failure>,
+    /// What a client needs for its next step. Its type depends on the kind of order.
+    pub result: Option<serde_json::Value>,
 }
 
 impl Operation {

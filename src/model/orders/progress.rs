@@ -12,6 +12,8 @@ use tokio::sync::watch;
 
 /// Of parts, and of notes. The record must fit into a Secret, so the oldest parts and the newest notes are left out.
 const ENTRIES_MAX: usize = 500;
+/// The only checkpoint that clients see.
+pub const RESULT: &str = "result";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -23,6 +25,12 @@ pub struct Journal {
     pub is_shielded: bool,
     /// Counts the changes that a step waits for until they are stored.
     pub commits: u64,
+}
+
+impl Journal {
+    pub fn result(&self) -> Option<&Value> {
+        self.checkpoints.get(RESULT)
+    }
 }
 
 #[derive(Clone)]

@@ -77,7 +77,7 @@ impl Project {
         Objects {
             client: &self.client,
             namespace: &self.namespace_name,
-            notify: self.notify,
+            notify: &self.notify,
         }
     }
 

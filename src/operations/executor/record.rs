@@ -182,6 +182,7 @@ impl Record {
             parts: status.journal.parts.clone(),
             notes: status.journal.notes.clone(),
             failure: status.failure.clone(),
+            result: status.journal.result().cloned(),
         }
     }
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 pub enum Task {
     Application(coracle_applications::Task),
     Site(Box<coracle_hub::rename::Task>),
+    Volume(coracle_claims::Task),
 }
 
 /// `client` is the user's, here and below.
@@ -24,6 +25,10 @@ pub async fn plan(client: &Client, order: &Order) -> Result<Plan<Task>, Error> {
         Order::Site(order) => {
             let planned = coracle_hub::rename::plan(client, order).await;
             planned.map(|plan| plan.map(|task| Task::Site(Box::new(task))))
+        }
+        Order::Volume(order) => {
+            let planned = coracle_claims::plan(client, order).await;
+            planned.map(|plan| plan.map(Task::Volume))
         }
     };
     planned.map_err(refusal)
@@ -44,6 +49,7 @@ impl Task {
         match self {
             Task::Application(task) => task.run(client, progress).await,
             Task::Site(task) => Box::pin(task.run(client, progress)).await,
+            Task::Volume(task) => task.run(client, progress).await,
         }
     }
 
@@ -56,6 +62,7 @@ impl Task {
         match self {
             Task::Application(task) => task.clean_up(client, progress).await,
             Task::Site(_) => Ok(()),
+            Task::Volume(task) => task.clean_up(client, progress).await,
         }
     }
 }

@@ -45,7 +45,7 @@ pub struct Objects<'a> {
     pub client: &'a Client,
     pub namespace: &'a str,
     /// Takes a sentence for the person who waits.
-    pub notify: fn(&str),
+    pub notify: &'a (dyn Fn(&str) + Sync),
 }
 
 impl<'a> Objects<'a> {

@@ -205,7 +205,7 @@ async fn prepare(
 }
 
 /// Fails if the order does not suit the claim.
-fn temporary_claim(order: &Order<'_>, old: Option<&Value>) -> Result<Value, anyhow::Error> {
+pub fn temporary_claim(order: &Order<'_>, old: Option<&Value>) -> Result<Value, anyhow::Error> {
     let claim = order.claim;
     ensure!(
         old.is_none() || order.may_replace,

@@ -63,6 +63,11 @@ impl Candidates {
         })
     }
 
+    /// Whether their Jobs and Secrets are in `kube-system`.
+    pub fn are_opened_in_system(&self) -> bool {
+        self.first.is_in_system || self.of_cluster.is_some()
+    }
+
     /// Returns at least one, and two only if both have backups.
     pub async fn search(
         &self,

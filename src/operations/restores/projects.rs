@@ -1,33 +1,29 @@
 //! Brings a Compose project back with its claim. Its direct binds arrive in the restored claim, and are moved out from there.
 
-use crate::objects::{CLAIM, DEPLOYMENT, JOB, NAMESPACE, NODE, Objects, annotation};
-use crate::repository::system_job;
+use crate::binds::{last_line, placement_job};
+use crate::objects::{
+    CLAIM, DEPLOYMENT, JOB, NAMESPACE, NODE, Objects, annotation, is_terminating,
+};
 use anyhow::{Context, ensure};
-use coracle_kubelet::HELPER_VERB;
-use coracle_kubelet::compose_claim::binds::PLACE;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, integer, list, text};
 use coracle_records::claim_backup::object_name;
 use coracle_records::compose::{self, PROJECT, RUNS_COMPOSE, STOPPED_REPLICAS};
 use coracle_records::compose_binds::{DIRECT_BINDS, DirectBinds};
 use coracle_records::compose_state::{ProjectRecord, RECORD};
-use coracle_upgrade::cluster::BUILT_IN_IMAGE;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
 /// A restore has stopped the project, and its direct binds are still to be copied out of the claim, as JSON.
 /// - On: Namespace
-/// - Set by: `coracle volume restore`, the leader; anybody who may change the object
+/// - Set by: The leader; anybody who may change the object
 /// - Section: Names that Coracle sets
 pub const RESTORES_BINDS: &str = "coracle.dev/compose-restores-binds";
 
 /// Where a service's Deployment names the project's node.
 pub const NODE_TERMS: &str = "/spec/template/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
-/// Where the Job has the claim, and the board's directories.
-const CLAIM_PATH: &str = "/data";
-const HOST_PATH: &str = "/host";
+const COMMAND: &str = "/spec/template/spec/containers/0/command";
 
 /// It has their paths.
 #[derive(Debug, thiserror::Error)]
@@ -35,13 +31,13 @@ const HOST_PATH: &str = "/host";
     "its claim is restored, but the project stays stopped, because the files in {} may be newer than the backup",
     .0.join(", ")
 )]
-pub struct BindsHaveFiles(Vec<String>);
+pub struct BindsHaveFiles(pub Vec<String>);
 
 /// The value of [`RESTORES_BINDS`].
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Pending {
-    /// That of the claim before the restore.
+    /// That of the claim before the restore, or the new one once the binds have left it.
     pub volume: String,
     /// The Deployments that ran.
     pub stopped: BTreeSet<String>,
@@ -70,7 +66,7 @@ pub fn recorded(object: &Value) -> Result<DirectBinds, anyhow::Error> {
 }
 
 /// A project that the leader restores. Each step can be repeated.
-pub(crate) struct Project<'a> {
+pub struct Project<'a> {
     objects: Objects<'a>,
     selector: String,
 }
@@ -79,10 +75,12 @@ impl<'a> Project<'a> {
     /// `None`: it is not the claim of a project.
     pub fn of(objects: Objects<'a>, claim: &Value) -> Option<Project<'a>> {
         let name = claim.field(["metadata", "labels", PROJECT]).as_str()?;
-        (text(claim, "/metadata/name") == compose::CLAIM).then(|| Project {
-            objects,
-            selector: format!("{PROJECT}={name}"),
-        })
+        (text(claim, "/metadata/name") == compose::CLAIM).then(|| Project::named(objects, name))
+    }
+
+    pub fn named(objects: Objects<'a>, name: &str) -> Project<'a> {
+        let selector = format!("{PROJECT}={name}");
+        Project { objects, selector }
     }
 
     async fn namespace(&self) -> Result<Value, anyhow::Error> {
@@ -173,8 +171,7 @@ impl<'a> Project<'a> {
         let mut binds = recorded(&namespace)?;
         let has_binds = !binds.binds.is_empty();
         if !has_binds || is_lost(&binds.node) {
-            binds.node =
-                new_node(&nodes, preferred).context("no ready node runs Compose projects")?;
+            binds.node = new_node(&nodes, preferred)?;
         }
         if has_binds {
             let value = json!(binds).to_string();
@@ -210,9 +207,11 @@ impl<'a> Project<'a> {
         };
 
         let claim = self.objects.get(CLAIM, compose::CLAIM).await?;
-        if text(&claim, "/spec/volumeName") != pending.volume {
+        let volume = text(&claim, "/spec/volumeName");
+        if volume != pending.volume {
             // An editor of the namespace can change the claim, and must not choose where root writes.
-            self.place_binds(&recorded(&namespace)?).await?;
+            let record = recorded(&namespace)?;
+            self.place_binds(&record, &pending, volume, false).await?;
         }
 
         for deployment in self.objects.list(DEPLOYMENT, &self.selector).await? {
@@ -229,95 +228,59 @@ impl<'a> Project<'a> {
         self.annotate_namespace(RESTORES_BINDS, None).await
     }
 
-    async fn place_binds(&self, record: &DirectBinds) -> Result<(), anyhow::Error> {
-        // Its pod has the board's directories, so the project's users must not be able to enter it.
-        let jobs = self.objects.system();
-        let name = object_name("restore-binds", self.objects.namespace);
-        let job = system_job(self.objects.namespace, &name, job_spec(record));
-        jobs.delete(JOB, &name).await?;
-        let output = jobs.finish(&jobs.create(JOB, &job).await?).await;
-        jobs.discard(JOB, &name).await?;
+    /// Moves the binds out of `volume`, the claim's restored one. Without `replaces`, it fails with [`BindsHaveFiles`] if there are any.
+    pub async fn place_binds(
+        &self,
+        record: &DirectBinds,
+        pending: &Pending,
+        volume: &str,
+        replaces: bool,
+    ) -> Result<(), anyhow::Error> {
+        let (jobs, namespace) = (self.objects.system(), self.objects.namespace);
+        let name = object_name("restore-binds", &format!("{namespace}.{volume}"));
+        let wanted = placement_job(namespace, &name, record, replaces);
 
-        let output = output?;
-        let occupied: Vec<String> = serde_json::from_str(output.lines().last().unwrap_or_default())
-            .with_context(|| format!("job {name} says: {output:.300}"))?;
-        ensure!(occupied.is_empty(), BindsHaveFiles(occupied));
-        Ok(())
+        // Only the Job of an earlier leader can tell where it has put the previous files.
+        let is_same =
+            |job: &Value| !is_terminating(job) && job.pointer(COMMAND) == wanted.pointer(COMMAND);
+        let job = if let Some(earlier) = jobs.find(JOB, &name).await?.filter(is_same) {
+            earlier
+        } else {
+            jobs.delete(JOB, &name).await?;
+            jobs.create(JOB, &wanted).await?
+        };
+
+        let placed = async {
+            let output = jobs.finish(&job).await?;
+            let occupied: Vec<String> = last_line(&name, &output)?;
+            ensure!(occupied.is_empty(), BindsHaveFiles(occupied));
+            let mut sentences = output.lines();
+            sentences.next_back();
+            sentences.for_each(self.objects.notify);
+
+            let done = Pending {
+                volume: volume.to_owned(),
+                ..pending.clone()
+            };
+            let value = json!(done).to_string();
+            self.annotate_namespace(RESTORES_BINDS, Some(value)).await
+        };
+        let placed = placed.await;
+        jobs.discard(JOB, &name).await?;
+        placed
     }
 }
 
-fn new_node(nodes: &[Value], preferred: &[String]) -> Option<String> {
+/// One of `preferred`, if one of them can have a project.
+pub fn new_node(nodes: &[Value], preferred: &[String]) -> Result<String, anyhow::Error> {
     let able = nodes.iter().filter(|node| {
         has_condition(node, "Ready") && node.field(["metadata", "labels", RUNS_COMPOSE]) == "true"
     });
     let names = able.map(|node| text(node, "/metadata/name").to_owned());
-    names.min_by_key(|name| !preferred.contains(name))
+    let chosen = names.min_by_key(|name| !preferred.contains(name));
+    chosen.context("no ready node runs Compose projects")
 }
 
-fn terms_for(node: &str) -> Value {
+pub(crate) fn terms_for(node: &str) -> Value {
     json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}])
-}
-
-/// The deepest directory that has all binds inside it.
-fn common_parent(record: &DirectBinds) -> PathBuf {
-    let mut parents = record
-        .binds
-        .iter()
-        .filter_map(|bind| Path::new(&bind.source).parent());
-    let mut common = parents.next().unwrap_or(Path::new("/")).to_owned();
-    for parent in parents {
-        while !parent.starts_with(&common) && common.pop() {}
-    }
-    common
-}
-
-fn job_spec(record: &DirectBinds) -> Value {
-    let parent = common_parent(record).display().to_string();
-    // The kubelet would expand `$(NAME)`.
-    let binds = json!(record.binds).to_string().replace('$', "$$");
-    let required = json!({"nodeSelectorTerms": terms_for(&record.node)});
-
-    json!({"backoffLimit": 0, "ttlSecondsAfterFinished": 60, "template": {"spec": {
-        "restartPolicy": "Never",
-        "terminationGracePeriodSeconds": 1,
-        "automountServiceAccountToken": false,
-        "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}},
-        "tolerations": [{"operator": "Exists", "effect": "NoSchedule"}],
-        "volumes": [
-            {"name": "data", "persistentVolumeClaim": {"claimName": compose::CLAIM}},
-            {"name": "host", "hostPath": {"path": parent, "type": "DirectoryOrCreate"}},
-        ],
-        "containers": [{
-            "name": "place",
-            "image": BUILT_IN_IMAGE,
-            "imagePullPolicy": "Never",
-            "command": ["/coracle", HELPER_VERB, PLACE, CLAIM_PATH, HOST_PATH, binds],
-            "volumeMounts": [
-                {"name": "data", "mountPath": CLAIM_PATH},
-                {"name": "host", "mountPath": format!("{HOST_PATH}{parent}")},
-            ],
-        }],
-    }}})
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_job_gets_no_more_of_the_board_than_it_needs() {
-        for (sources, expected) in [
-            ("/srv/app/db", "/srv/app"),
-            ("/srv/app/db/wal /srv/app/db", "/srv/app"),
-            ("/srv/app/db /srv/apple/db", "/srv"),
-            ("/srv/app/db /data", "/"),
-        ] {
-            let binds = sources
-                .split(' ')
-                .map(|source| json!({"source": source, "claimPath": "", "isFile": false}));
-            let record =
-                serde_json::from_value(json!({"binds": binds.collect::<Vec<_>>()})).unwrap();
-            assert_eq!(common_parent(&record), Path::new(expected));
-        }
-    }
 }

@@ -122,7 +122,7 @@ async fn call<T: DeserializeOwned>(
     serde_json::from_value(answer).map_err(|error| ClientError::Decode(error.to_string()))
 }
 
-async fn list(client: &Client) -> Result<Vec<Operation>, ClientError> {
+pub async fn list(client: &Client) -> Result<Vec<Operation>, ClientError> {
     call(client, Method::GET, PATH, None).await
 }
 
@@ -194,13 +194,19 @@ impl Previewed<'_> {
 
     /// Accepts the warnings, and returns when all of it has happened. Ctrl-C cancels it, and then ends the command.
     pub async fn submit(self) -> Result<(), anyhow::Error> {
+        let session = self.session;
+        outcome(session, self.submit_and_watch().await?).await
+    }
+
+    /// The same, but it returns the operation however that has ended.
+    pub async fn submit_and_watch(self) -> Result<Operation, anyhow::Error> {
         let client = &self.session.client;
         let submission = Submission {
             order: self.order,
             accepted: self.preview.warnings.into_iter().collect(),
         };
         // From here on a Ctrl-C must reach the operation.
-        let mut interrupts = Interrupts::listen()?;
+        let interrupts = Interrupts::listen()?;
         let submitted = call(client, Method::POST, PATH, Some(&json!(submission))).await;
         let operation: Operation = match submitted {
             Err(error) if error.is_transient() => {
@@ -208,30 +214,51 @@ impl Previewed<'_> {
             }
             submitted => submitted.map_err(without_prefix)?,
         };
-
-        let mut watcher = Watcher::new(client);
-        let id = operation.id.clone();
-        tokio::select! {
-            ended = watcher.until_end(operation) => {
-                let ended = ended?;
-                forget(client, &ended).await;
-                return outcome(self.session, ended).await;
-            }
-            () = interrupts.next() => eprintln!("Cancelling; press Ctrl-C again to stop waiting."),
-        }
-
-        let cancelling = async {
-            let operation = call(client, Method::DELETE, &path(&id), None).await?;
-            let ended = watcher.until_end(operation).await?;
-            forget(client, &ended).await;
-            Ok::<_, anyhow::Error>(ended)
-        };
-        tokio::select! {
-            ended = cancelling => eprintln!("{}", ending(&ended?)),
-            () = interrupts.next() => eprintln!("It may still run: see `coracle operation ls`."),
-        }
-        std::process::exit(INTERRUPTED.into())
+        watch(client, operation, interrupts).await
     }
+}
+
+/// Returns the operation when it has ended. Ctrl-C cancels it, and then ends the command.
+pub async fn watch(
+    client: &Client,
+    operation: Operation,
+    mut interrupts: Interrupts,
+) -> Result<Operation, anyhow::Error> {
+    let mut watcher = Watcher::new(client);
+    let id = operation.id.clone();
+    tokio::select! {
+        ended = watcher.until_end(operation) => {
+            let ended = ended?;
+            forget(client, &ended).await;
+            return Ok(ended);
+        }
+        () = interrupts.next() => eprintln!("Cancelling; press Ctrl-C again to stop waiting."),
+    }
+
+    let cancelling = async {
+        let operation = call(client, Method::DELETE, &path(&id), None).await?;
+        let ended = watcher.until_end(operation).await?;
+        forget(client, &ended).await;
+        Ok::<_, anyhow::Error>(ended)
+    };
+    tokio::select! {
+        ended = cancelling => eprintln!("{}", ending(&ended?)),
+        () = interrupts.next() => eprintln!("It may still run: see `coracle operation ls`."),
+    }
+    std::process::exit(INTERRUPTED.into())
+}
+
+/// Cancels an open operation, and forgets it when it has ended.
+pub async fn dismiss(client: &Client, id: &str) -> Result<(), anyhow::Error> {
+    let operation: Operation = call(client, Method::DELETE, &path(id), None).await?;
+    if !operation.state.has_ended() {
+        // Its own client may have seen the end first, and removed the record.
+        while (list(client).await?.iter()).any(|one| one.id == id && !one.state.has_ended()) {
+            tokio::time::sleep(POLL).await;
+        }
+        forget(client, &operation).await;
+    }
+    Ok(())
 }
 
 /// Cancels these operations, and returns when they have ended. A server of 0.4.0 has none.
@@ -343,7 +370,8 @@ impl<'a> Watcher<'a> {
     }
 }
 
-async fn outcome(session: &Session, ended: Operation) -> Result<(), anyhow::Error> {
+/// Fails unless all of it has happened.
+pub async fn outcome(session: &Session, ended: Operation) -> Result<(), anyhow::Error> {
     let failure = match (ended.state, ended.failure) {
         (State::Done, _) => return Ok(()),
         (State::Failed, Some(failure)) => failure,

@@ -3,6 +3,7 @@
 import { maySet, remove, replacePod, scale, workloadActions } from './actions.js';
 import { labelsOf, may } from './api.js';
 import { originOf, sourceOf } from './origin.js';
+import { followClaim } from './claim_actions.js';
 import { containerSettings } from './container_settings.js';
 import { edit } from './edit.js';
 import { h } from './dom.js';
@@ -189,11 +190,13 @@ function service(page, { kind, namespace }) {
   };
 }
 
-function volume() {
+function volume(page, target) {
+  const operations = target.namespace && followClaim(page, target);
   return ({ metadata, spec, status }, cluster) => {
     const kept = cluster?.volumes?.find(({ namespace, claim }) => namespace === metadata.namespace && claim === metadata.name);
     return {
-      content: [facts([
+      actions: operations?.buttons(kept),
+      content: [operations?.banners(), facts([
         [t.status, status?.phase], [t.size, status?.capacity?.storage ?? spec.capacity?.storage ?? spec.resources?.requests?.storage],
         [t.class, spec.storageClassName], [t.kinds.PersistentVolume, spec.volumeName], [t.kinds.PersistentVolumeClaim, spec.claimRef?.name],
         [t.copies, kept?.node ?? kept?.copies.join(', ')], [t.backups, metadata.namespace && lastBackupOf(metadata, cluster)],

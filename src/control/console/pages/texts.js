@@ -296,6 +296,10 @@ export const texts = {
   sureResumeWhy: 'More sites will take the newest release.',
   staysStopped: (number) => `The pause ends, but release ${number} stays stopped.`,
   mayReplace: (taken) => `The name ${taken} was taken. If this board replaces that site, press Replace. Approve makes it a separate site.`,
+  newVolume: {
+    restore: { agree: 'Restore the newest backup', title: (name) => `Restore ${name}?` },
+    replicate: { agree: 'Replicate', title: (name) => `Replicate ${name}?` },
+  },
   siteRenaming: {
     rename: { agree: 'Rename', title: (name) => `Approve ${name} under another name?`, label: 'New name' },
     replace: { agree: 'Replace', title: (name) => `Approve ${name} in place of another site?`, label: 'The site that it replaces' },

@@ -205,7 +205,7 @@ impl Application {
         let starts = matches!(order.verb, Verb::Start | Verb::Restart | Verb::Update);
         if starts && project.annotation(RESTORES_BINDS).is_some() {
             bail!(
-                "the restore of {name} has not ended: wait for it, or run `coracle compose -p {} start` on its board",
+                "the restore of {name} has not ended: wait for it, or run `coracle compose -p {} start`",
                 project.name
             );
         }

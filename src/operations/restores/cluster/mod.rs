@@ -55,7 +55,7 @@ pub async fn run(client: Client, server: Arc<dyn Server>) {
     let objects = Objects {
         client: &client,
         namespace: NAMESPACE,
-        notify: |sentence| tracing::info!("{sentence}"),
+        notify: &|sentence| tracing::info!("{sentence}"),
     };
 
     let mut current = None;

@@ -87,13 +87,26 @@ pub fn main(arguments: &[String]) -> ExitCode {
         [down::DELETE_VOLUMES, root, paths @ ..] => down::delete_volumes(Path::new(root), paths)
             .map(|remainder| print!("{}", serde_json::json!(remainder)))
             .map_err(|error| error.to_string()),
-        [compose::binds::PLACE, root, host, binds] => serde_json::from_str::<Vec<_>>(binds)
-            .map_err(|error| error.to_string())
+        [
+            step @ (compose::binds::PLACE | compose::binds::REPLACE),
+            root,
+            host,
+            binds,
+        ] => {
+            let replaces = *step == compose::binds::REPLACE;
+            parse_binds(binds)
+                .and_then(|binds| {
+                    compose::binds::place(Path::new(root), Path::new(host), &binds, replaces)
+                        .map_err(|error| error.to_string())
+                })
+                .map(|report| print!("{report}"))
+        }
+        [compose::bind_targets::INSPECT, host, binds] => parse_binds(binds)
             .and_then(|binds| {
-                compose::binds::place(Path::new(root), Path::new(host), &binds)
+                compose::bind_targets::inspect(Path::new(host), &binds)
                     .map_err(|error| error.to_string())
             })
-            .map(|occupied| println!("{}", serde_json::json!(occupied))),
+            .map(|targets| println!("{}", serde_json::json!(targets))),
         [import::WAIT, root] => import::wait(Path::new(root)).map_err(|error| error.to_string()),
         [import::RECEIVE, root, path, replaces] => {
             let input = io::stdin().lock();
@@ -290,6 +303,10 @@ pub fn unmount(point: &Path) -> Result<(), String> {
         Ended::Successfully | Ended::ByDeadline => Ok(()),
         Ended::WithError(message) => Err(message),
     }
+}
+
+fn parse_binds(json: &str) -> Result<Vec<coracle_records::compose_binds::DirectBind>, String> {
+    serde_json::from_str(json).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

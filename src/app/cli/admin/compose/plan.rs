@@ -8,7 +8,7 @@ use super::{backups, export, nodes};
 use crate::admin::image;
 use crate::admin::setting_changes::SettingChanges;
 use crate::admin::volume::job::CLAIM;
-use crate::admin::volume::replace::{ReplicateArgs, replicate};
+use crate::admin::volume::orders::{self, Earlier};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use coracle_applications::workload::Workload;
 use coracle_compose::existing::{Unchanged, fit, holds_data};
@@ -21,6 +21,7 @@ use coracle_manifests::manifest::ObjectId;
 use coracle_manifests::objects::Objects;
 use coracle_object::json_fields::text;
 use coracle_object::storage::LOCAL_PATH_CLASS;
+use coracle_orders::volume::{NewVolume, Order, Replicate};
 use coracle_records::compose;
 use serde_json::Value;
 
@@ -290,11 +291,18 @@ impl Plan {
             !text(&claim, "/spec/volumeName").is_empty(),
             "the project's local claim has no volume to copy yet: run `coracle compose down -v` first"
         );
-        Box::pin(replicate(
-            objects,
-            ReplicateArgs::new(compose::CLAIM, size, image),
-        ))
-        .await
+
+        let order = Order::Replicate(Replicate {
+            namespace: objects.namespace.to_owned(),
+            claim: compose::CLAIM.to_owned(),
+            new: NewVolume {
+                size: Some(size.clone()),
+                class: None,
+            },
+            image: Some(image.to_owned()),
+        });
+        let session = &self.deployed.session;
+        Box::pin(orders::carry_out(session, order, Earlier::OnlyIfOpen)).await
     }
 
     /// Applies the Namespace and the claim, and remembers the flags.

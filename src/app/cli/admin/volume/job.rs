@@ -7,6 +7,6 @@ pub fn objects(session: &Session) -> Objects<'_> {
     Objects {
         client: &session.client,
         namespace: &session.namespace,
-        notify: |sentence| eprintln!("{sentence}"),
+        notify: &|sentence| eprintln!("{sentence}"),
     }
 }

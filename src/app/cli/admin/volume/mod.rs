@@ -6,13 +6,12 @@ mod deleted;
 pub(super) mod job;
 mod list;
 pub(super) mod losses;
+pub(super) mod orders;
 mod other_data;
-pub mod progress;
 mod recovery;
 mod repairs;
-pub(super) mod replace;
+mod replace;
 mod restore;
-mod schedule;
 pub(super) mod transfer;
 mod usage;
 
@@ -83,7 +82,7 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
     match args.verb {
         VolumeVerb::Ls(output) => Box::pin(list::list(&client.connect()?, output)).await?,
         VolumeVerb::Replicate(args) => {
-            Box::pin(replace::replicate(objects(&retrying()?), args)).await?;
+            Box::pin(replace::replicate(&retrying()?, args)).await?;
         }
         VolumeVerb::Backup(args) => {
             Box::pin(backup::back_up(objects(&retrying()?), &args)).await?;
@@ -101,7 +100,7 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
             Box::pin(transfer::export(&retrying()?, &args)).await?;
         }
         VolumeVerb::Cancel { claim } => {
-            Box::pin(replace::cancel(objects(&retrying()?), &claim)).await?;
+            Box::pin(replace::cancel(&retrying()?, &claim)).await?;
         }
         VolumeVerb::Scrub(Named { name }) => {
             change(&client.connect()?, &name, |record| {

@@ -1,17 +1,15 @@
 //! `coracle volume replicate` and `cancel`.
 
-use super::job::{CLAIM, IMAGE, JOB, Objects};
-use super::progress::{Operations, Outcome, watch};
+use super::job::{CLAIM, IMAGE, JOB, objects};
+use super::orders::{self, Earlier};
+use crate::admin::operation;
 use anyhow::ensure;
-use coracle_controllers::backups::{claim_volume, container, job_spec};
-use coracle_object::json_fields::FieldsMut;
-use coracle_records::replacement::{NEW_VOLUME_FOR, temporary_name};
-use coracle_replication::{CLASS, DRIVER};
+use coracle_kubectl::connect::Session;
+use coracle_orders::volume::{NewVolume, Order, Replicate};
+use coracle_orders::{State, Subject};
+use coracle_records::replacement::temporary_name;
 use coracle_restores::migration::{await_swap, interrupted_claim};
-use coracle_restores::order::{NewVolume, Order, Start, start};
-use k8s_openapi::api::storage::v1::StorageClass;
-
-const COPY: &str = include_str!("copy.sh");
+use coracle_restores::operations::Operations;
 
 #[derive(Debug, Default, clap::Args)]
 pub struct NewClaim {
@@ -24,10 +22,10 @@ pub struct NewClaim {
 }
 
 impl NewClaim {
-    pub fn volume(&self) -> NewVolume<'_> {
+    pub fn volume(&self) -> NewVolume {
         NewVolume {
-            size: self.size.as_deref(),
-            class: self.class.as_deref(),
+            size: self.size.clone(),
+            class: self.class.clone(),
         }
     }
 }
@@ -42,76 +40,32 @@ pub struct ReplicateArgs {
     image: String,
 }
 
-impl ReplicateArgs {
-    pub fn new(claim: &str, size: &str, image: &str) -> ReplicateArgs {
-        ReplicateArgs {
-            claim: claim.to_owned(),
-            new: NewClaim {
-                size: Some(size.to_owned()),
-                class: None,
-            },
-            image: image.to_owned(),
-        }
-    }
-}
-
-pub async fn replicate(objects: Objects<'_>, args: ReplicateArgs) -> Result<(), anyhow::Error> {
-    let claim = &args.claim;
-    let class = args.new.class.as_deref().unwrap_or(CLASS);
-    let found: StorageClass = objects.client.get(None, class).await?;
-    ensure!(
-        found.provisioner == DRIVER,
-        "the class {class} is not replicated"
-    );
-
-    let volumes = [
-        claim_volume("old", claim, true),
-        claim_volume("data", &temporary_name(claim), false),
-    ];
-    let mut job = job_spec(vec![container("copy", &args.image, COPY, &[])], &volumes);
-    // The node then mounts its binary.
-    job.set(
-        ["template", "metadata", "annotations", NEW_VOLUME_FOR],
-        claim.as_str(),
-    );
-    let order = Order {
-        claim,
-        new: NewVolume {
-            class: Some(class),
-            ..args.new.volume()
-        },
-        former_class: None,
-        job,
-        repository: None,
-        nodes: Vec::new(),
-        content: String::new(),
-        may_replace: true,
+pub async fn replicate(session: &Session, args: ReplicateArgs) -> Result<(), anyhow::Error> {
+    let order = Replicate {
+        namespace: session.namespace.clone(),
+        claim: args.claim,
+        new: args.new.volume(),
+        image: Some(args.image),
     };
-    await_end(objects, claim, start(objects, &order).await?).await
-}
-
-pub async fn await_end(
-    objects: Objects<'_>,
-    claim: &str,
-    start: Start,
-) -> Result<(), anyhow::Error> {
-    if start == Start::Done {
-        println!("Claim {claim} has got its new volume already.");
-        return Ok(());
-    }
-
-    let mut outcomes = watch(&[(objects, claim)], false).await;
-    outcomes.pop().map_or(Ok(()), Outcome::into_result)
+    orders::carry_out(session, Order::Replicate(order), Earlier::AlsoIfDone).await
 }
 
 /// Ends a replacement, or the report of one that has failed.
-pub async fn cancel(objects: Objects<'_>, claim: &str) -> Result<(), anyhow::Error> {
+pub async fn cancel(session: &Session, claim: &str) -> Result<(), anyhow::Error> {
+    let objects = objects(session);
     let operations = Operations::of(objects, claim);
     let volume_before = operations.volume_of_claim().await?;
 
+    let subject = Subject::claim(&session.namespace, claim);
+    let mut ordered = orders::known(session).await?;
+    ordered.retain(|known| known.subject == subject && known.state != State::Done);
+    for known in &ordered {
+        operation::dismiss(&session.client, &known.id).await?;
+    }
+
     if operations.exists().await? {
         operations.remove().await?;
-    } else {
+    } else if ordered.is_empty() {
         ensure!(
             interrupted_claim(objects, claim).await?.is_some(),
             "claim {claim} is not being replicated, restored, imported or exported"

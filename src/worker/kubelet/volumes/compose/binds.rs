@@ -1,6 +1,6 @@
 //! Moves restored direct binds out of a project's claim to their paths on the board. It runs in a pod, like [`super::import`].
 //!
-//! Each bind arrives whole or not at all, no file of the board is replaced, and an interrupted run can be repeated.
+//! Each bind arrives whole or not at all, no file of the board is deleted, and an interrupted run can be repeated.
 
 use super::archive::{self, Tree};
 use super::claim::{Claim, is_empty, rename};
@@ -14,8 +14,27 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The helper's step; after it come the claim's directory, the directory that stands for the board's `/`, and the binds as JSON.
-/// It prints the writable binds that have other files as JSON, and changes nothing if there are any.
+/// It prints a [`Report`], and changes nothing if a writable bind has other files.
 pub const PLACE: &str = "place-binds";
+/// The same, but those files move to `SOURCE.replaced-NUMBER`.
+pub const REPLACE: &str = "replace-binds";
+
+#[derive(Default)]
+pub(crate) struct Report {
+    sentences: Vec<String>,
+    /// The writable binds that have other files.
+    occupied: Vec<String>,
+}
+
+/// The last line has the occupied binds as JSON.
+impl std::fmt::Display for Report {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for sentence in &self.sentences {
+            writeln!(f, "{sentence}")?;
+        }
+        writeln!(f, "{}", serde_json::json!(self.occupied))
+    }
+}
 
 /// One bind's way from the claim to the board.
 struct Move {
@@ -26,11 +45,16 @@ struct Move {
 }
 
 /// Each outer bind comes before those inside it.
-pub(crate) fn place(root: &Path, host: &Path, binds: &[DirectBind]) -> Result<Vec<String>, Error> {
+pub(crate) fn place(
+    root: &Path,
+    host: &Path,
+    binds: &[DirectBind],
+    replaces: bool,
+) -> Result<Report, Error> {
     let claim = Claim::lock(root)?;
     let note_of = |index: usize| Claim::state_file(&format!("placed-bind-{index}"));
 
-    let (mut moves, mut occupied) = (Vec::new(), Vec::new());
+    let (mut moves, mut report) = (Vec::new(), Report::default());
     let mut covered: Vec<&str> = Vec::new();
     for (index, bind) in binds.iter().enumerate() {
         let step = Move {
@@ -41,27 +65,46 @@ pub(crate) fn place(root: &Path, host: &Path, binds: &[DirectBind]) -> Result<Ve
         let is_covered = covered
             .iter()
             .any(|outer| Path::new(&bind.source).starts_with(outer));
-        if is_covered || !has_data(&step.source)? {
+        if is_covered {
             continue;
         }
 
-        if step.is_free()? {
-            moves.push(step);
-        } else if step.is_done()? {
-        } else if bind.is_read_only {
-            // Another program writes its files, so they stay.
+        let (name, is_free) = (&bind.source, step.is_free()?);
+        if !is_free && bind.is_read_only && !step.is_done()? {
+            // Another program writes its files.
+            let sentence = format!("The project only reads {name}, so its files stay as they are.");
+            report.sentences.push(sentence);
             continue;
+        }
+        if !has_data(&step.source)? {
+            let warning =
+                format!("Warning: the claim has no data for {name}, so its present files stay.");
+            report.sentences.extend((!is_free).then_some(warning));
+            continue;
+        }
+
+        covered.push(name);
+        if step.is_done()? {
+            continue;
+        }
+        if is_free || replaces {
+            moves.push((bind, step));
         } else {
-            occupied.push(bind.source.clone());
+            report.occupied.push(name.clone());
         }
-        covered.push(&bind.source);
     }
-    if !occupied.is_empty() {
-        return Ok(occupied);
+    if !report.occupied.is_empty() {
+        return Ok(report);
     }
 
-    for step in moves {
-        step.run(&claim)?;
+    for (bind, step) in moves {
+        let (path, name) = (&bind.claim_path, &bind.source);
+        report.sentences.push(match step.run(&claim, replaces)? {
+            Some(suffix) => {
+                format!("Copied {path} to {name}. Its previous files are in {name}{suffix}.")
+            }
+            None => format!("Copied {path} to {name}."),
+        });
     }
     drop(claim);
 
@@ -70,7 +113,7 @@ pub(crate) fn place(root: &Path, host: &Path, binds: &[DirectBind]) -> Result<Ve
     paths.extend((0..binds.len()).map(|index| note_of(index).display().to_string()));
     let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
     down::delete_volumes(root, &paths)?;
-    Ok(Vec::new())
+    Ok(report)
 }
 
 impl Move {
@@ -87,21 +130,27 @@ impl Move {
         Ok(noted.is_some() && noted == present)
     }
 
-    fn run(&self, claim: &Claim) -> Result<(), Error> {
-        let mut staging = self.target.clone().into_os_string();
-        staging.push(".coracle-restore");
-        let staging = PathBuf::from(staging);
+    fn beside_target(&self, suffix: &str) -> PathBuf {
+        let mut path = self.target.clone().into_os_string();
+        path.push(suffix);
+        path.into()
+    }
+
+    /// Returns the suffix under which the previous files are kept.
+    fn run(&self, claim: &Claim, replaces: bool) -> Result<Option<String>, Error> {
+        let staging = self.beside_target(".coracle-restore");
         coracle_host::remove_if_present(&staging)
             .and_then(|()| fs::create_dir_all(&staging))
             .map_err(disk("create", &staging))?;
 
         let placed = self
             .copy(&staging)
-            .and_then(|()| self.commit(claim, &staging));
+            .and_then(|()| self.commit(claim, &staging, replaces));
         // A failed copy may be what fills the disk.
         let removed = coracle_host::remove_if_present(&staging).map_err(disk("remove", &staging));
-        placed?;
-        Ok(removed?)
+        let suffix = placed?;
+        removed?;
+        Ok(suffix)
     }
 
     fn copy(&self, staging: &Path) -> Result<(), Error> {
@@ -124,11 +173,22 @@ impl Move {
         })
     }
 
-    fn commit(&self, claim: &Claim, staging: &Path) -> Result<(), Error> {
+    fn commit(
+        &self,
+        claim: &Claim,
+        staging: &Path,
+        replaces: bool,
+    ) -> Result<Option<String>, Error> {
         let copy = archive::unpacked(staging);
         let inode = copy.symlink_metadata().map_err(disk("read", &copy))?.ino();
         fs::write(&self.note, inode.to_string()).map_err(disk("write", &self.note))?;
         claim.sync()?;
+
+        if replaces && !self.is_free()? {
+            let exchanged =
+                coracle_relocation::tree::sync(staging).and_then(|()| self.exchange(&copy));
+            return Ok(Some(exchanged.map_err(disk("replace", &self.target))?));
+        }
 
         // Both changes fail if files have appeared meanwhile.
         coracle_relocation::tree::sync(staging)
@@ -136,7 +196,20 @@ impl Move {
             .and_then(|_| rename(&copy, &self.target, libc::RENAME_NOREPLACE))
             .and_then(|()| coracle_relocation::tree::sync(staging))
             .map_err(disk("move the files to", &self.target))?;
-        Ok(())
+        Ok(None)
+    }
+
+    /// The previous files must never be in the staging directory, which the next run removes.
+    fn exchange(&self, copy: &Path) -> io::Result<String> {
+        let suffix = (1..=u32::MAX)
+            .map(|number| format!(".replaced-{number}"))
+            .find(|suffix| self.beside_target(suffix).symlink_metadata().is_err())
+            .ok_or(io::ErrorKind::AlreadyExists)?;
+
+        let kept = self.beside_target(&suffix);
+        rename(copy, &kept, libc::RENAME_NOREPLACE)?;
+        coracle_relocation::exchange(&kept, &self.target)?;
+        Ok(suffix)
     }
 }
 
@@ -145,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn binds_return_only_to_free_paths() {
+    fn binds_replace_files_only_if_asked_and_keep_them() {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);
         let write = |path: &str, text: &str| {
@@ -165,7 +238,8 @@ mod tests {
             is_file: false,
             is_read_only,
         });
-        let run = || place(&at("claim"), &at("host"), &binds).unwrap();
+        let place = |replaces| place(&at("claim"), &at("host"), &binds, replaces).unwrap();
+        let run = || place(false).occupied;
         for name in ["conf/a", "db/wal/1", "key"] {
             write(&format!("claim/project/{name}"), "saved");
         }
@@ -182,11 +256,26 @@ mod tests {
             target: at("host/app/db"),
             note: at("claim/.coracle/placed-bind-1"),
         };
-        first.run(&Claim::lock(&at("claim")).unwrap()).unwrap();
+        first
+            .run(&Claim::lock(&at("claim")).unwrap(), false)
+            .unwrap();
         assert!(run().is_empty() && run().is_empty());
 
         let files = ["conf/a", "db/wal/1", "key"].map(|name| read(&format!("host/app/{name}")));
         assert_eq!(files, ["newer", "saved", "saved"]);
         assert!(is_empty(&at("claim/project")).unwrap() && !first.note.exists());
+
+        for (text, kept) in [("second", "db.replaced-1"), ("third", "db.replaced-2")] {
+            let before = read("host/app/db/wal/1");
+            write("claim/project/conf/a", text);
+            write("claim/project/db/wal/1", text);
+            let said = place(true).to_string();
+
+            assert!(said.contains(&format!("are in /app/{kept}.")), "{said}");
+            assert!(said.contains("no data for /app/key"), "{said}");
+            let files = ["conf/a", "db/wal/1", "key", &format!("{kept}/wal/1")];
+            let files = files.map(|name| read(&format!("host/app/{name}")));
+            assert_eq!(files, ["newer", text, "saved", &before]);
+        }
     }
 }

@@ -5,6 +5,7 @@
 
 pub mod archive;
 pub(super) mod attributes;
+pub mod bind_targets;
 pub mod binds;
 mod claim;
 pub mod down;

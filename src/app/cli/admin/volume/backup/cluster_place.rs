@@ -1,9 +1,10 @@
 //! The repository of a whole cluster, from the same options as that of a claim.
 
-use super::repository::{self, Place, read_password, shared_variables};
+use super::repository::{self, Place, read_password};
 use crate::admin::setting_changes::SettingChanges;
 use anyhow::Context;
 use coracle_records::cluster_backup::{Access, Key};
+use coracle_restores::place::shared_variables;
 use coracle_restores::repository::{LOCATION, Repository};
 
 #[derive(Clone)]

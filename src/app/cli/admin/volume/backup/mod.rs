@@ -7,12 +7,9 @@ mod setup;
 
 pub use cluster_place::ClusterPlace;
 pub use repository::Place;
-pub use settings::{
-    SettingArgs, compare as compare_settings, for_another_repository, recorded_settings,
-};
+pub use settings::{SettingArgs, compare as compare_settings, for_another_repository};
 
 use super::job::{CLAIM, JOB, Objects, owned_by};
-use super::schedule;
 use crate::admin::compose::backups::{lacking_mounts, print_coverage, project_of};
 use anyhow::{bail, ensure};
 use coracle_backups::chain::Backup;
@@ -26,6 +23,7 @@ use coracle_records::backup_coverage::BACKUP_SCHEDULE;
 use coracle_records::claim_backup::{BACKUP_WAITS, Wait};
 use coracle_restores::repository::Repository;
 use coracle_restores::schedule::own_schedule;
+use coracle_restores::schedule_changes as schedule;
 use coracle_restores::search::{self, Extent, Miss, MissingBind, ReadyNodes};
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
 use serde_json::{Value, json};
@@ -48,12 +46,12 @@ pub struct BackupArgs {
 
 #[derive(Debug, clap::Args)]
 pub struct SourceArgs {
-    pub(super) claim: String,
+    claim: String,
     #[command(flatten)]
-    pub(super) place: Place,
+    place: Place,
     /// The claim that was backed up, if it is another: NAME or NAMESPACE/NAME.
     #[arg(long, value_name = "CLAIM")]
-    pub(super) of: Option<String>,
+    of: Option<String>,
 }
 
 /// Sets or changes the schedule if any setting is given, and makes a backup now.
@@ -188,7 +186,9 @@ pub async fn list_backups(
     source: &SourceArgs,
     output: OutputArgs,
 ) -> Result<(), anyhow::Error> {
-    let candidates = source.candidates(objects).await?;
+    let (place, of) = (source.place.read()?, source.of.as_deref());
+    let candidates =
+        coracle_restores::place::candidates(objects, &place, &source.claim, of).await?;
     let claim = objects.find(CLAIM, &source.claim).await?;
     let nodes = ReadyNodes::of(objects, &claim.unwrap_or_default()).await?;
     let sources = candidates

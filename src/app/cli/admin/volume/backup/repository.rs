@@ -1,29 +1,12 @@
-//! The place of a claim's backups and what opens it: from the options, and else from the claim's schedule.
+//! The options that name the place of a claim's backups, and what opens it.
 
-use super::SourceArgs;
 use crate::admin::setting_changes::SettingChanges;
-use crate::admin::volume::job::{IMAGE, Objects};
 use anyhow::{Context, ensure};
-use coracle_records::backup_location::flat_location;
-use coracle_records::cluster_backup::{Access, CERTIFICATES, Key};
-use coracle_restores::origin::Candidates;
+use coracle_orders::volume;
+use coracle_records::cluster_backup::CERTIFICATES;
+use coracle_restores::place::{self, CREDENTIALS, PASSWORD, PROXIES};
 use coracle_restores::repository::{LOCATION, Repository, without_credentials};
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-
-const FORMER_LOCATION: &str = "FORMER_REPOSITORY";
-const PASSWORD: &str = "RESTIC_PASSWORD";
-const PROXIES: [&str; 2] = ["HTTP_PROXY", "HTTPS_PROXY"];
-/// The variables that are passed on from the command's environment, each with the kind of repository that needs it.
-const CREDENTIALS: [(&str, &str); 5] = [
-    ("AWS_ACCESS_KEY_ID", "s3:"),
-    ("AWS_SECRET_ACCESS_KEY", "s3:"),
-    ("AWS_DEFAULT_REGION", "s3:"),
-    ("RESTIC_REST_USERNAME", "rest:"),
-    ("RESTIC_REST_PASSWORD", "rest:"),
-];
-/// These also match credentials that a person has added to the Secret.
-const CREDENTIAL_PREFIXES: [&str; 2] = ["AWS_", "RESTIC_REST_"];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct Place {
@@ -59,192 +42,46 @@ impl Place {
         self.repository.is_some() && self.password_file.is_some()
     }
 
-    /// Changes what the options name, and keeps the rest.
-    pub fn apply(
-        &self,
-        mut repository: Repository,
-        namespace: &str,
-        claim: &str,
-    ) -> Result<Repository, anyhow::Error> {
-        if let Some(base) = &self.repository {
-            move_to(&mut repository, base, namespace, claim)?;
-        }
-        if let Some(path) = &self.password_file {
-            repository.set(PASSWORD, &read_password(path)?);
-        }
-        ensure!(
-            repository.get(LOCATION).is_some() && repository.get(PASSWORD).is_some(),
-            "claim {claim} has no schedule of backups that names its repository; give --repository and --password-file"
-        );
-
-        for (option, value) in [("--proxy", &self.proxy), ("--ca-file", &self.ca_file)] {
-            ensure!(
-                repository.location.directory.is_none()
-                    || value.as_ref().is_none_or(String::is_empty),
-                "{option} is for a repository on a server"
-            );
-        }
-        if let Some(proxy) = &self.proxy {
-            set_proxy(&mut repository, proxy);
-        }
-        match self.ca_file.as_deref() {
-            Some("") => set_certificates(&mut repository, ""),
+    /// Reads the options' files, and the credentials in the environment.
+    pub fn read(&self) -> Result<volume::Place, anyhow::Error> {
+        let certificates = match self.ca_file.as_deref() {
+            Some("") | None => self.ca_file.clone(),
             Some(path) => {
                 let certificates = read_text(Path::new(path))?;
                 ensure!(!certificates.is_empty(), "{path} is empty");
-                set_certificates(&mut repository, &certificates);
+                Some(certificates)
             }
-            None => {}
-        }
-        match self.image.as_deref() {
-            Some("") => IMAGE.clone_into(&mut repository.location.image),
-            Some(image) => image.clone_into(&mut repository.location.image),
-            None => {}
-        }
-        Ok(repository)
+        };
+
+        let base = self.repository.as_deref().unwrap_or_default();
+        let needed = CREDENTIALS
+            .iter()
+            .filter(|(_, kind)| base.starts_with(kind));
+        let credentials =
+            needed.filter_map(|(name, _)| Some(((*name).to_owned(), std::env::var(name).ok()?)));
+        Ok(volume::Place {
+            repository: self.repository.clone(),
+            password: self
+                .password_file
+                .as_deref()
+                .map(read_password)
+                .transpose()?,
+            certificates,
+            proxy: self.proxy.clone(),
+            image: self.image.clone(),
+            credentials: credentials.collect(),
+        })
     }
 
-    /// The claim's repository if these options name that of a whole cluster. `own` has the options for the claim's own one.
-    fn in_cluster_layout(
+    /// Changes what the options name, and keeps the rest.
+    pub fn apply(
         &self,
-        own: &Repository,
+        repository: Repository,
         namespace: &str,
         claim: &str,
-    ) -> Option<Repository> {
-        let access = Access {
-            repository: self.repository.clone()?,
-            key: Key::of_password(&own.get(PASSWORD)?),
-            variables: shared_variables(own),
-        };
-        Some(Repository::of_access(
-            &access,
-            &own.location.image,
-            namespace,
-            claim,
-        ))
+    ) -> Result<Repository, anyhow::Error> {
+        place::apply(&self.read()?, repository, namespace, claim)
     }
-}
-
-impl SourceArgs {
-    /// The namespace and the name of the claim that was backed up.
-    pub fn original<'a>(&'a self, objects: Objects<'a>) -> (&'a str, &'a str) {
-        let of = self.of.as_ref().unwrap_or(&self.claim);
-        of.split_once('/').unwrap_or((objects.namespace, of))
-    }
-
-    /// The repositories that may have the backups.
-    pub async fn candidates(&self, objects: Objects<'_>) -> Result<Candidates, anyhow::Error> {
-        let (namespace, claim) = self.original(objects);
-        let place = &self.place;
-        if place.is_complete() {
-            let own = place.apply(Repository::default(), namespace, claim)?;
-            let of_cluster = place.in_cluster_layout(&own, namespace, claim);
-            return Ok(Candidates::named(objects, own, of_cluster).await?);
-        }
-
-        let stored = Repository::of_claim(
-            Objects {
-                namespace,
-                ..objects
-            },
-            claim,
-        )
-        .await?;
-        if stored.is_of_cluster {
-            ensure!(
-                place.repository.is_none() && place.password_file.is_none(),
-                "claim {claim} has no schedule of its own, so give both --repository and --password-file, or neither"
-            );
-            ensure!(
-                place.proxy.is_none() && place.ca_file.is_none(),
-                "the cluster's backups take --proxy and --ca-file only from `coracle backup`, or with --repository and --password-file"
-            );
-        } else {
-            ensure!(
-                namespace == objects.namespace,
-                "a claim of another namespace needs --repository and --password-file"
-            );
-        }
-        Ok(Candidates::stored(place.apply(stored, namespace, claim)?))
-    }
-}
-
-/// The variables that do not depend on the claim.
-pub fn shared_variables(repository: &Repository) -> BTreeMap<String, String> {
-    let mut variables = repository.variables();
-    for name in [PASSWORD, LOCATION, FORMER_LOCATION] {
-        variables.remove(name);
-    }
-    variables
-}
-
-fn move_to(
-    repository: &mut Repository,
-    base: &str,
-    namespace: &str,
-    claim: &str,
-) -> Result<(), anyhow::Error> {
-    let is_directory = base.starts_with('/');
-    ensure!(
-        is_directory || base.starts_with("s3:") || base.starts_with("rest:"),
-        "--repository must begin with s3:, rest: or /"
-    );
-
-    // A credential goes only to the server that it was given for.
-    if repository
-        .get(LOCATION)
-        .is_none_or(|old| server(&old) != server(base))
-    {
-        for name in repository.variables().keys() {
-            if CREDENTIAL_PREFIXES
-                .iter()
-                .any(|prefix| name.starts_with(prefix))
-            {
-                repository.set(name, "");
-            }
-        }
-    }
-    repository.set(FORMER_LOCATION, "");
-    repository.location.directory = is_directory.then(|| base.to_owned());
-    if is_directory {
-        repository.set(LOCATION, &format!("/repository/{namespace}/{claim}"));
-        set_proxy(repository, "");
-        set_certificates(repository, "");
-        return Ok(());
-    }
-
-    let base = base.trim_end_matches('/');
-    let nested = format!("{base}/{namespace}/{claim}");
-    match flat_location(base, namespace, claim) {
-        // Other servers of that protocol accept any path, so an earlier release may have made the repository there.
-        Some(flat) => {
-            repository.set(LOCATION, &flat);
-            repository.set(FORMER_LOCATION, &nested);
-        }
-        None => repository.set(LOCATION, &nested),
-    }
-    for (name, kind) in CREDENTIALS {
-        if let Some(value) = std::env::var(name).ok().filter(|_| base.starts_with(kind)) {
-            repository.set(name, &value);
-        }
-    }
-    Ok(())
-}
-
-fn set_proxy(repository: &mut Repository, proxy: &str) {
-    for name in PROXIES {
-        repository.set(name, proxy);
-    }
-}
-
-fn set_certificates(repository: &mut Repository, certificates: &str) {
-    let path = if certificates.is_empty() {
-        ""
-    } else {
-        "/cache/ca.pem"
-    };
-    repository.set(CERTIFICATES, certificates);
-    repository.set("RESTIC_CACERT", path);
 }
 
 pub fn compare(repository: &Repository, old: Option<&Repository>, changes: &mut SettingChanges) {
@@ -302,16 +139,6 @@ pub fn read_password(path: &Path) -> Result<String, anyhow::Error> {
     Ok(password.to_owned())
 }
 
-/// The scheme, host and port of a repository's URL.
-fn server(url: &str) -> String {
-    let url = without_credentials(url);
-    let (scheme, address) = url.split_once("://").unwrap_or(("", &url));
-    format!(
-        "{scheme}://{}",
-        address.split('/').next().unwrap_or_default()
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -322,7 +149,9 @@ mod tests {
         stored.set(LOCATION, "rest:https://me:sesame@nas/n/c");
         stored.set(PASSWORD, "sesame");
         stored.set("RESTIC_REST_PASSWORD", "sesame");
-        set_proxy(&mut stored, "http://me:sesame@proxy");
+        for name in PROXIES {
+            stored.set(name, "http://me:sesame@proxy");
+        }
         let changes = |option: &str, value: &str| {
             let given = |name: &str| (name == option).then(|| value.to_owned());
             let place = Place {

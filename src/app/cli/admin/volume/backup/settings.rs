@@ -1,7 +1,6 @@
 //! The options of `coracle backup` and `volume backup` that a schedule stores. One that is left out keeps its value.
 
 use crate::admin::setting_changes::SettingChanges;
-use coracle_backups::chain::Chain;
 use coracle_records::backup_settings::Settings;
 use coracle_records::claim_backup::PAUSE_SECONDS_MAX;
 use std::collections::BTreeSet;
@@ -78,11 +77,6 @@ impl SettingArgs {
         }
         settings.allows_same_disk = self.same_disk.unwrap_or(settings.allows_same_disk);
     }
-}
-
-/// Those with which the newest backup was made.
-pub fn recorded_settings(chain: &Chain) -> Option<Settings> {
-    Settings::from_tag(chain.newest_numbered()?.settings.as_ref()?)
 }
 
 /// The settings for a repository that the schedule has not used so far. They keep what the repository's `recorded` ones have kept.

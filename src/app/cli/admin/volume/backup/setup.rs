@@ -2,11 +2,10 @@
 
 use super::BackupArgs;
 use super::repository::compare;
-use super::settings::{self, for_another_repository, recorded_settings};
+use super::settings::{self, for_another_repository};
 use crate::admin::confirm;
 use crate::admin::setting_changes::SettingChanges;
 use crate::admin::volume::job::Objects;
-use crate::admin::volume::schedule::{self, Change};
 use anyhow::{Context, bail, ensure};
 use coracle_backups::chain::Chain;
 use coracle_controllers::backups::settings_of;
@@ -14,6 +13,7 @@ use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_records::backup_settings::Settings;
 use coracle_records::claim_backup::{object_name, schedule_name};
 use coracle_restores::repository::Repository;
+use coracle_restores::schedule_changes::{self as schedule, Change, recorded_settings};
 use coracle_restores::search::{Miss, ReadyNodes};
 use serde_json::Value;
 

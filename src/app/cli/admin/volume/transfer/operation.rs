@@ -8,7 +8,6 @@ use crate::admin::volume::job::{
     CLAIM, CRON_JOB, DEPLOYMENT, JOB, Kind, Objects, POD, POLL, STATEFUL_SET, VOLUME,
     is_terminating,
 };
-use crate::admin::volume::progress::Operations;
 use anyhow::{Context as _, bail, ensure};
 use coracle_controllers::backups::nodes_with_data;
 use coracle_controllers::replacement::claims_of_pod;
@@ -18,6 +17,7 @@ use coracle_kubelet::compose_claim::whole_claim::{HOLD, SETTLE};
 use coracle_object::json_fields::{Fields, FieldsMut, list, map, text};
 use coracle_records::claim_backup::BACKUP_OF;
 use coracle_records::replacement::{NEW_VOLUME_FOR, Phase, Request, Source, temporary_name};
+use coracle_restores::operations::Operations;
 use coracle_restores::placement::{confine, place};
 use serde_json::{Value, json};
 use std::time::Duration;

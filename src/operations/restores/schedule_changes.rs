@@ -1,8 +1,11 @@
-//! Creates and reads the CronJob that backs up a claim, and its Secret.
+//! Creates and changes the CronJob that backs up a claim, and its Secret.
 
-use super::backup::recorded_settings;
-use super::job::{CRON_JOB, JOB, Objects, POLL, SECRET};
+use crate::objects::{CRON_JOB, JOB, Objects, POLL, SECRET};
+use crate::repository::Repository;
+use crate::schedule::{JOB_SPEC, cluster_order, cluster_schedule, generation_record, schedule_of};
+use crate::search::{Found, one_of};
 use anyhow::ensure;
+use coracle_backups::chain::Chain;
 use coracle_client::ClientError;
 use coracle_controllers::backups::{self, VOLUME, variable};
 use coracle_object::conditions::condition;
@@ -11,11 +14,6 @@ use coracle_records::backup_settings::Settings;
 use coracle_records::claim_backup::{
     BACKUP_DAMAGED, BACKUP_INHERITED_FROM, BACKUP_OF, BACKUP_WAITS, Wait, schedule_name,
 };
-use coracle_restores::repository::Repository;
-use coracle_restores::schedule::{
-    JOB_SPEC, cluster_order, cluster_schedule, generation_record, schedule_of,
-};
-use coracle_restores::search::{Found, one_of};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -144,6 +142,11 @@ pub async fn change(
     Ok(stored)
 }
 
+/// Those with which the newest backup was made.
+pub fn recorded_settings(chain: &Chain) -> Option<Settings> {
+    Settings::from_tag(chain.newest_numbered()?.settings.as_ref()?)
+}
+
 /// Brings back the schedule that has made a restored claim's backups.
 pub async fn resume(
     objects: Objects<'_>,
@@ -151,14 +154,18 @@ pub async fn resume(
     repository: &Repository,
     found: &Found,
 ) -> Result<(), anyhow::Error> {
-    if find_own(objects, claim).await?.is_some() {
+    if let Some(cron_job) = find_own(objects, claim).await? {
+        // An earlier attempt may have ended before the Secret.
+        if objects.find(SECRET, &schedule_name(claim)).await?.is_none() {
+            repository.store(objects, &cron_job).await?;
+        }
         return Ok(());
     }
 
     let backups = found.chain.backups();
     let settings = recorded_settings(&found.chain).unwrap_or_else(|| {
-        eprintln!(
-            "These backups do not record their schedule and retention, so the defaults apply."
+        (objects.notify)(
+            "These backups do not record their schedule and retention, so the defaults apply.",
         );
         Settings::default()
     });
