@@ -15,6 +15,8 @@ tests![
 ];
 
 const DEFAULT_IMAGE: &str = "docker.io/restic/restic:0.18.1";
+/// The node of the project.
+const BOARD: usize = 2;
 const PASSWORD: &str = "sesame";
 const PROJECT: &str = r"
 name: home
@@ -187,7 +189,7 @@ fn a_project_is_restored_without_its_client_and_its_leader() {
         browser
     });
     expect_restored(&cluster, &notes, "disk/data.replaced-2", "second");
-    a_lost_claim_needs_consent_for_its_binds(&cluster);
+    a_lost_board_needs_consent_for_its_binds(&mut cluster);
 }
 
 /// The bind is a link to another disk. Returns the options for the repository.
@@ -199,7 +201,7 @@ fn start_project(cluster: &Cluster) -> String {
     fs::write(cluster.path("home/compose.yaml"), PROJECT).unwrap();
     fs::write(cluster.path("password"), PASSWORD).unwrap();
 
-    let data_dir = cluster.servers.node().data_dir();
+    let data_dir = cluster.servers.lab.nodes[BOARD].data_dir();
     let (file, data_dir) = (cluster.path("home/compose.yaml"), data_dir.display());
     let up = format!("compose -f {file} --data-dir={data_dir} up -d --binds direct");
     cluster.servers.call(&up).must();
@@ -208,12 +210,15 @@ fn start_project(cluster: &Cluster) -> String {
     format!("--image {RESTIC} --repository {stick} --password-file {password}")
 }
 
-fn a_lost_claim_needs_consent_for_its_binds(cluster: &Cluster) {
+/// All nodes see the same directories, so the next one seems to have files of its own.
+fn a_lost_board_needs_consent_for_its_binds(cluster: &mut Cluster) {
+    cluster.servers.call("compose -p home stop").must();
+    cluster.servers.lab.nodes[BOARD].kill_hard();
     let (servers, node) = (&cluster.servers, cluster.servers.node());
-    let volume = node.value("home", "pvc/data", "{.spec.volumeName}");
-    let directory = node.value("home", &format!("pv/{volume}"), "{.spec.hostPath.path}");
-    servers.call("compose -p home stop").must();
-    coracle_host::remove_dir_all(directory).unwrap();
+    let board = &servers.lab.nodes[BOARD].name;
+    let remove = format!("node remove {board} --destroy-volumes");
+    assert!(eventually(|| seen(servers.call(&remove)).ok));
+
     let file = cluster.path("disk/data/f");
     fs::write(&file, "newer").unwrap();
 
@@ -234,7 +239,8 @@ fn a_lost_claim_needs_consent_for_its_binds(cluster: &Cluster) {
     answered
         .must()
         .must_say("1 restored, 0 left as they are, 0 failed");
-    assert_eq!(fs::read_to_string(&file).unwrap(), "saved");
+    servers.call("compose -p home start").must();
+    cluster.await_output("home", "app", "cat /data/f /db/f", "savedsaved");
 }
 
 fn a_claim_is_replicated_without_its_client_and_its_leader() {
