@@ -53,6 +53,7 @@ pub fn plan<'a>(
                 subject: order.subject(),
                 scope: BTreeSet::new(),
                 is_exclusive: true,
+                deletes_data: false,
                 rights: draft.rights,
             },
             preview: draft.preview,

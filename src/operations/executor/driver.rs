@@ -80,6 +80,10 @@ impl Driver<'_> {
             Some(failure) => (status.state, failure),
             None if is_restored => {
                 let failure = Failure::new("the cluster has been restored or recovered meanwhile");
+                // Only a deletion's Job is a danger to the restored data. Any other cleaning might be one.
+                if !request.header.deletes_data {
+                    return self.end(State::Failed, Some(failure)).await;
+                }
                 (State::Running, failure)
             }
             None => match self

@@ -38,6 +38,7 @@ pub async fn plan(client: &Client, order: &Order) -> Result<Plan<Task>, anyhow::
         subject: Subject::sites(),
         scope: BTreeSet::from([name.clone(), new_name.clone()]),
         is_exclusive: true,
+        deletes_data: false,
         rights: rights(&task),
     };
     Ok(Plan {
