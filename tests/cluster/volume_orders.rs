@@ -175,6 +175,10 @@ fn a_project_is_restored_without_its_client_and_its_leader() {
     let notes = cluster.lose_client_and_leader(TITLE, |cluster| cluster.servers.spawn(RESTORE));
     expect_restored(&cluster, &notes, "disk/data.replaced-1", "first");
 
+    let tasks =
+        "get secrets -n kube-system -l coracle.dev/operation -o jsonpath={.items[*].data.task}";
+    assert_eq!(cluster.servers.call(tasks).must().stdout, "");
+
     // The repeated command only shows the result that nobody has seen.
     write(&cluster, "second");
     cluster.servers.call(RESTORE).must().must_say("is done");
@@ -222,7 +226,10 @@ fn a_lost_board_needs_consent_for_its_binds(cluster: &mut Cluster) {
     let file = cluster.path("disk/data/f");
     fs::write(&file, "newer").unwrap();
 
-    let question = format!("the files in {} may be newer", cluster.path("home/data"));
+    servers
+        .call("volume restore data -n home --replace")
+        .must_fail_with("has other files in");
+    let question = format!("the files in {} on node-", cluster.path("home/data"));
     let refused = servers.call("volume restore --all");
     refused.must_fail_with(&question);
     assert_eq!(fs::read_to_string(&file).unwrap(), "newer");

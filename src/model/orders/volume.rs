@@ -89,6 +89,18 @@ pub struct Place {
     pub credentials: BTreeMap<String, String>,
 }
 
+impl Place {
+    /// The repository without credentials, which in a URL end with its last `@`.
+    fn public_name(&self) -> Option<String> {
+        let name = self.repository.as_ref()?.rsplit('@').next()?;
+        let password = self
+            .password
+            .as_ref()
+            .filter(|password| !password.is_empty());
+        Some(password.map_or_else(|| name.to_owned(), |password| name.replace(password, "***")))
+    }
+}
+
 /// Nearly each field may have a credential.
 impl std::fmt::Debug for Place {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -136,12 +148,14 @@ impl Order {
             }
             Order::Restore(order) => {
                 details.extend([option("backup", &order.snapshot), option("from", &order.of)]);
+                details.push(option("in", &order.place.public_name()));
                 details.extend(volume(&order.new));
                 format!("restore of claim {}/{}", order.namespace, order.claim)
             }
             Order::RestoreAll(order) => {
                 details.push(option("namespace", &order.namespace));
                 details.push(option("class", &order.class));
+                details.extend(order.consented.iter().cloned().map(Some));
                 let which = if order.replace { "all" } else { "the lost" };
                 format!("restore of {which} claims")
             }

@@ -52,6 +52,8 @@ pub struct Checkpoint {
     /// A person has said that the binds' files may be replaced.
     pub has_consent: bool,
     pub resumes_schedule: bool,
+    /// Somebody else has ordered the new volume.
+    pub attaches: bool,
     /// The first one. It becomes the outcome.
     pub error: Option<String>,
 }
@@ -72,6 +74,8 @@ pub struct Claim<'a> {
     pub context: Context<'a>,
     pub id: &'a ClaimName,
     pub checkpoint: Checkpoint,
+    /// An earlier leader has begun with it.
+    is_resumed: bool,
     redaction: Redaction,
     notify: Box<dyn Fn(&str) + Send + Sync>,
 }
@@ -96,8 +100,11 @@ impl<'a> Claim<'a> {
             }
         };
 
+        let checkpoint: Checkpoint =
+            (context.progress.recall(&id.to_string())?).unwrap_or_default();
         Ok(Claim {
-            checkpoint: (context.progress.recall(&id.to_string())?).unwrap_or_default(),
+            is_resumed: checkpoint.phase == Phase::Begun,
+            checkpoint,
             context,
             id,
             redaction,
@@ -172,10 +179,31 @@ impl<'a> Claim<'a> {
 
     /// Takes the result of a step before [`Phase::Ordered`]. After an error, only the project remains to be started.
     pub async fn stop_at_error(&mut self, result: Result<(), anyhow::Error>) {
-        if result.is_err() {
-            self.note_error(result);
-            self.enter(Phase::Filled).await;
+        if result.is_ok() {
+            return;
         }
+
+        // The controller goes on with an earlier leader's request, whatever has failed in repeating it.
+        let is_ordered = if self.is_resumed {
+            self.is_ordered().await
+        } else {
+            Ok(false)
+        };
+        if matches!(is_ordered, Ok(true)) {
+            return self.enter(Phase::Ordered).await;
+        }
+        self.note_error(result);
+        self.enter(Phase::Filled).await;
+    }
+
+    async fn is_ordered(&self) -> Result<bool, anyhow::Error> {
+        let Some(known) = self.replacement().find().await? else {
+            return Ok(false);
+        };
+        let (request, phase) = (known.operation.request, known.operation.progress.phase);
+        let has_effect = phase != replacement::Phase::Ended
+            || self.replacement().volume_of_claim().await? != self.checkpoint.volume;
+        Ok(request.source == self.context.source && request.job_uid.is_some() && has_effect)
     }
 
     /// Takes the claim to its end.

@@ -66,12 +66,25 @@ async fn successor(
 pub async fn survey(
     claim: &Claim<'_>,
     with_repository: &[String],
+    has_blanket_consent: bool,
 ) -> Result<Survey, anyhow::Error> {
     let mut record = direct_binds(claim.objects()).await?;
-    if let Some(node) = successor(claim, &record, with_repository).await? {
-        record.node = node;
+    let Some(node) = successor(claim, &record, with_repository).await? else {
+        return binds::survey(claim.objects(), record).await;
+    };
+
+    // A consent in advance is for the project's board or the person's own. Another one may have another project at these paths.
+    record.node.clone_from(&node);
+    let mut survey = binds::survey(claim.objects(), record).await?;
+    ensure!(
+        !has_blanket_consent || survey.with_files.is_empty() || claim.context.board == Some(&node),
+        "the node of the direct binds has left the cluster, and {node} has other files in {}: run the command on the board that is to have the project",
+        survey.with_files.join(", ")
+    );
+    for path in &mut survey.with_files {
+        *path = format!("{path} on {node}");
     }
-    binds::survey(claim.objects(), record).await
+    Ok(survey)
 }
 
 async fn leave_lost_node(
@@ -107,6 +120,8 @@ pub async fn hold(
         ..Pending::default()
     });
     pending.needs_consent &= !claim.checkpoint.has_consent;
+    let record = direct_binds(claim.objects()).await?;
+    pending.lacks_binds |= successor(claim, &record, with_repository).await?.is_some();
     let names = running.iter().map(|workload| workload.name().to_owned());
     pending.stopped.extend(names);
     let value = json!(pending).to_string();
@@ -150,6 +165,13 @@ pub async fn release(claim: &Claim<'_>, name: &str) -> Result<Vec<String>, anyho
                 claim.id.namespace
             )
         })?;
+    } else {
+        ensure!(
+            !pending.lacks_binds,
+            "project {name} stays stopped, because its new node lacks its direct binds: restore it again, or start it with empty ones \
+             after `coracle annotate namespace {} {RESTORES_BINDS}-`",
+            claim.id.namespace
+        );
     }
 
     lifecycle::scale_up_stopped(&project, &pending.stopped()).await?;
@@ -168,8 +190,8 @@ async fn place_binds(
     running.retain(|workload| workload.replicas() > 0);
     lifecycle::scale_down(project, &running, None).await?;
 
+    let record = survey(claim, &[], !pending.needs_consent).await?.resolved;
     leave_lost_node(claim, &project.name, &[]).await?;
-    let record = survey(claim, &[]).await?.resolved;
     let restored = projects::Project::named(claim.objects(), &project.name);
     let replaces = !pending.needs_consent;
     restored
@@ -188,13 +210,16 @@ pub async fn finish(claim: &mut Claim<'_>, has_consent: bool) -> Result<(), anyh
     let namespace = &claim.id.namespace;
     let project = Project::read(claim.context.client, namespace, None).await?;
     claim.checkpoint.has_consent = has_consent;
+    // Its Job would go on after a cancellation.
+    claim.context.progress.set_shielded(true).await;
 
     let outcome = match release(claim, &project.name).await {
         Ok(_) => Outcome::Replaced,
         Err(error) => {
             let BindsHaveFiles(paths) = error.downcast()?;
+            let node = direct_binds(claim.objects()).await?.node;
             Outcome::NeedsConsent(format!(
-                "The files in {} may be newer than the backup that would replace them. To keep them, run `coracle annotate namespace \
+                "On {node}, the files in {} may be newer than the backup that would replace them. To keep them, run `coracle annotate namespace \
                  {namespace} {RESTORES_BINDS}-` first.",
                 paths.join(", ")
             ))

@@ -23,7 +23,7 @@ pub async fn begin_one(claim: &mut Claim<'_>, order: &Restore) -> Result<(), any
     if claim.checkpoint.phase == Phase::New && order.replace {
         let project = project::with_binds(objects, &order.claim).await?;
         if project.is_some() {
-            project::survey(claim, origin.nodes()).await?;
+            project::survey(claim, origin.nodes(), true).await?;
         }
         claim.checkpoint.project = project;
         claim.checkpoint.has_consent = true;
@@ -89,6 +89,9 @@ pub async fn decide<'a>(
     };
     // An earlier leader has decided.
     if claim.checkpoint.phase == Phase::Begun {
+        if claim.checkpoint.attaches {
+            return Ok(Decision::Attach);
+        }
         return Ok(Decision::Restore(Box::new(find_origin().await?)));
     }
 
@@ -118,7 +121,11 @@ pub async fn decide<'a>(
         };
 
         let mut places = match project {
-            Some(_) => project::survey(claim, origin.nodes()).await?.with_files,
+            Some(_) => {
+                project::survey(claim, origin.nodes(), order.replace)
+                    .await?
+                    .with_files
+            }
             None => Vec::new(),
         };
         if places.is_empty() && has_files {
@@ -148,6 +155,10 @@ pub async fn begin_decided(
     match decision {
         Decision::End(outcome) => claim.enter(Phase::Ended(outcome)).await,
         Decision::Attach => {
+            if claim.checkpoint.phase == Phase::New && claim.checkpoint.project.is_some() {
+                project::survey(claim, &[], order.replace).await?;
+            }
+            claim.checkpoint.attaches = true;
             claim.begin().await?;
             if let Some(name) = &claim.checkpoint.project {
                 project::hold(claim, name, &[]).await?;

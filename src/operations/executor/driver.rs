@@ -2,6 +2,7 @@
 
 use crate::leader::Open;
 use crate::record::{Record, Status, generation_id};
+use crate::task::Task;
 use crate::{Clients, Error};
 use coracle_client::{Client, ClientError};
 use coracle_object::clock;
@@ -45,10 +46,11 @@ pub async fn drive(clients: &Clients, id: String, open: watch::Receiver<Open>) {
 
 async fn attempt(clients: &Clients, id: &str, open: &watch::Receiver<Open>) -> Result<(), Error> {
     let found = Record::find(&clients.own, id).await?;
-    let Some(record) = found.filter(|record| !record.has_ended()) else {
+    let Some((Some(task), record)) = found.map(|mut record| (record.task.take(), record)) else {
         return Ok(());
     };
     let driver = Driver {
+        task,
         own: &clients.own,
         user: (clients.of_user)(record.request.user.clone()),
         progress: Progress::new(record.status.journal.clone()),
@@ -62,6 +64,7 @@ struct Driver<'a> {
     own: &'a Client,
     user: Client,
     record: Record,
+    task: Task,
     progress: Progress,
     open: &'a watch::Receiver<Open>,
 }
@@ -147,7 +150,7 @@ impl Driver<'_> {
                 .await;
             reason
         };
-        let task = &self.record.request.task;
+        let task = &self.task;
         tokio::select! {
             biased;
             reason = cancelled => Some((State::Cancelling, Failure::new(reason))),
@@ -158,7 +161,7 @@ impl Driver<'_> {
     }
 
     async fn clean_up(&self) {
-        let task = &self.record.request.task;
+        let task = &self.task;
         let cleaning = repeating(|| task.clean_up(&self.user, &self.progress));
         match timeout(CLEAN_UP_TIMEOUT, cleaning).await {
             Ok(Ok(())) => {}

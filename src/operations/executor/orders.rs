@@ -101,13 +101,14 @@ impl<'a> Orders<'a> {
         }
         let request = Request {
             header: plan.header,
-            task: plan.task,
             user: self.user.clone(),
             ordered: now,
             generation: generation_id(self.own).await?,
             replaces: replaced.iter().map(|record| record.id.clone()).collect(),
         };
-        Ok(Record::create(self.own, &request).await?.operation())
+        Ok(Record::create(self.own, &request, &plan.task)
+            .await?
+            .operation())
     }
 
     /// The open operations that this one cancels.

@@ -6,6 +6,7 @@ use coracle_api::User;
 use coracle_client::informer::Scope;
 use coracle_client::stored::NAMESPACE;
 use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType, optional};
+use coracle_object::json_fields::FieldsMut;
 use coracle_orders::plan::Header;
 use coracle_orders::progress::Journal;
 use coracle_orders::{Failure, Operation, State};
@@ -23,13 +24,14 @@ const LABEL: &str = "coracle.dev/operation";
 /// The API protects the Secrets with this prefix, whereas anybody can set the label.
 const PREFIX: &str = "coracle-operation-";
 const REQUEST: &str = "request";
+/// It may have a password, so it goes when the operation ends.
+const TASK: &str = "task";
 const STATUS: &str = "status";
 const CANCELLATION: &str = "cancellation";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Request {
     pub header: Header,
-    pub task: Task,
     pub user: User,
     /// In Unix seconds of the cluster time.
     pub ordered: i64,
@@ -53,6 +55,8 @@ pub struct Status {
 pub struct Record {
     pub id: String,
     pub request: Request,
+    /// `None`: the operation has ended.
+    pub task: Option<Task>,
     pub status: Status,
     /// Its reason.
     pub cancellation: Option<String>,
@@ -88,8 +92,8 @@ fn field<T: DeserializeOwned>(secret: &Secret, key: &str) -> Result<T, serde_jso
     serde_json::from_slice(bytes.map_or(b"null", |bytes| &bytes.0))
 }
 
-async fn set(client: &Client, id: &str, key: &str, value: Value) -> Result<(), ClientError> {
-    let (name, patch) = (name(id), json!({"stringData": {key: value.to_string()}}));
+async fn patch(client: &Client, id: &str, patch: Value) -> Result<(), ClientError> {
+    let name = name(id);
     let patching = client.patch::<Secret>(Some(NAMESPACE), &name, None, PatchType::Merge, &patch);
     patching.await.map(drop)
 }
@@ -103,6 +107,7 @@ impl Record {
         Ok(Record {
             id: id.to_owned(),
             request: field(secret, REQUEST).map_err(damaged)?,
+            task: field(secret, TASK).map_err(damaged)?,
             status: field(secret, STATUS).map_err(damaged)?,
             cancellation: field(secret, CANCELLATION).map_err(damaged)?,
             version: secret.metadata.resource_version.clone(),
@@ -128,12 +133,16 @@ impl Record {
         Ok(records)
     }
 
-    pub async fn create(client: &Client, request: &Request) -> Result<Record, Error> {
+    pub async fn create(client: &Client, request: &Request, task: &Task) -> Result<Record, Error> {
         let id = format!("{:010x}", rand::random::<u64>() >> 24);
         let mut secret = Secret::default();
         secret.metadata.name = Some(name(&id));
         secret.metadata.labels = Some([(LABEL.to_owned(), String::new())].into());
-        let fields = [(REQUEST, json!(request)), (STATUS, json!({}))];
+        let fields = [
+            (REQUEST, json!(request)),
+            (TASK, json!(task)),
+            (STATUS, json!({})),
+        ];
         let fields = fields.map(|(key, value)| (key.to_owned(), value.to_string()));
         secret.string_data = Some(fields.into());
 
@@ -141,11 +150,16 @@ impl Record {
     }
 
     pub async fn store_status(&self, client: &Client, status: &Status) -> Result<(), ClientError> {
-        set(client, &self.id, STATUS, json!(status)).await
+        let mut change = json!({"stringData": {STATUS: json!(status).to_string()}});
+        if status.state.has_ended() {
+            change.set(["data", TASK], Value::Null);
+        }
+        patch(client, &self.id, change).await
     }
 
     pub async fn cancel(&self, client: &Client, reason: &str) -> Result<(), ClientError> {
-        optional(set(client, &self.id, CANCELLATION, json!(reason)).await).map(drop)
+        let change = json!({"stringData": {CANCELLATION: json!(reason).to_string()}});
+        optional(patch(client, &self.id, change).await).map(drop)
     }
 
     /// Fails with a conflict if the record has changed since it was read.

@@ -12,7 +12,7 @@ use coracle_kubelet::compose_claim::binds::{PLACE, REPLACE};
 use coracle_object::conditions::has_condition;
 use coracle_records::claim_backup::object_name;
 use coracle_records::compose;
-use coracle_records::compose_binds::DirectBinds;
+use coracle_records::compose_binds::{DirectBind, DirectBinds};
 use coracle_upgrade::cluster::BUILT_IN_IMAGE;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -43,6 +43,14 @@ pub async fn survey(
         record.node
     );
 
+    // A service can turn a path inside its bind into a link to anywhere. The outer bind brings that path back.
+    let writable: Vec<DirectBind> = (record.binds.iter().filter(|bind| !bind.is_read_only))
+        .cloned()
+        .collect();
+    record
+        .binds
+        .retain(|bind| !writable.iter().any(|outer| is_inside(bind, outer)));
+
     let jobs = objects.system();
     let name = object_name("inspect-binds", objects.namespace);
     let job = json!({"metadata": {"name": name}, "spec": inspection_spec(&record)});
@@ -71,6 +79,11 @@ pub async fn survey(
         resolved: record,
         with_files,
     })
+}
+
+fn is_inside(bind: &DirectBind, outer: &DirectBind) -> bool {
+    bind.claim_path != outer.claim_path
+        && Path::new(&bind.claim_path).starts_with(&outer.claim_path)
 }
 
 pub(crate) fn last_line<T: DeserializeOwned>(job: &str, output: &str) -> Result<T, anyhow::Error> {

@@ -44,6 +44,9 @@ pub struct Pending {
     /// Nobody has said that the restore may replace files.
     #[serde(default)]
     pub needs_consent: bool,
+    /// The project has moved to a node without its binds, so it must not start if the restore fails.
+    #[serde(default)]
+    pub lacks_binds: bool,
 }
 
 impl Pending {
@@ -260,6 +263,7 @@ impl<'a> Project<'a> {
 
             let done = Pending {
                 volume: volume.to_owned(),
+                lacks_binds: false,
                 ..pending.clone()
             };
             let value = json!(done).to_string();
