@@ -187,31 +187,39 @@ fn a_drain_keeps_pods_without_a_controller(browser: &Browser, lab: &Lab) {
     ])
     .must();
 
-    browser.press("Nodes");
-    browser.press(&node.name);
-    browser.press("Empty for maintenance");
-    browser.see("Pod default/bare would be lost");
-    browser.see("the cluster cannot store changes without it");
-    browser.press("Cancel");
-    let cordoned = node.value(
-        "default",
-        &format!("node/{}", node.name),
-        "{.spec.unschedulable}",
-    );
-    assert_eq!(cordoned, "");
+    let open_node = || {
+        browser.evaluate(&format!(
+            "location.hash = '#/object/-/v1/nodes/-/{}'",
+            node.name
+        ))
+    };
+    for (width, height) in [(390, 844), (1280, 800)] {
+        browser.resize(width, height);
+        open_node();
+        browser.press("Empty for maintenance");
+        browser.see("Pod default/bare would be lost");
+        browser.see("the cluster cannot store changes without it");
+        browser.press("Cancel");
+        let cordoned = node.value(
+            "default",
+            &format!("node/{}", node.name),
+            "{.spec.unschedulable}",
+        );
+        assert_eq!(cordoned, "");
 
-    // The leader goes on without the page, and the only server is never called safe.
-    browser.press("Empty for maintenance");
-    browser.see("Pod default/bare would be lost");
-    browser.press("Empty it");
-    browser.see("End maintenance");
-    browser.press("Nodes");
-    let state = || node.coracle(&["node", "maintenance"]);
-    crate::common::wait_for_output(state, &["It is not safe to switch off"]);
-    browser.press(&node.name);
-    browser.see("It is not safe to switch off");
-    browser.press("End maintenance");
-    browser.see("Take no new pods");
+        // The leader goes on without the page, and the only server is never called safe.
+        browser.press("Empty for maintenance");
+        browser.see("Pod default/bare would be lost");
+        browser.press("Empty it");
+        browser.see("End maintenance");
+        browser.press("Nodes");
+        let state = || node.coracle(&["node", "maintenance"]);
+        crate::common::wait_for_output(state, &["It is not safe to switch off"]);
+        open_node();
+        browser.see("It is not safe to switch off");
+        browser.press("End maintenance");
+        browser.see("Take no new pods");
+    }
     node.kubectl(&["get", "pod/bare"]).must_say("bare");
 }
 

@@ -1,7 +1,9 @@
 //! The leader drains and reboots nodes, and an administrator reaches their hosts. `cross/system/reboots.sh` has real reboots.
 
 use crate::common::background::Background;
+use crate::common::host::require_programs;
 use crate::common::{CommandResult, TestNode, coracle, eventually, seen, wait_for_output};
+use crate::console::browser::Browser;
 use crate::lab::Lab;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
@@ -218,7 +220,8 @@ impl Host {
     fn boot(&self, node: &mut TestNode) {
         crate::common::power::forget_memory(node);
         fs::remove_file(self.file("rebooting")).unwrap();
-        fs::write(self.file("boot_id"), "second\n").unwrap();
+        let before = fs::read_to_string(self.file("boot_id")).unwrap();
+        fs::write(self.file("boot_id"), format!("after-{before}")).unwrap();
         node.up_unready();
     }
 }
@@ -285,4 +288,28 @@ fn boards_reboot_in_turn_and_only_when_they_can_return() {
         node.value("default", "pod/bare", "{.status.phase}"),
         "Running"
     );
+
+    the_console_reboots_its_own_board(&mut lab, &hosts[server]);
+}
+
+/// The page is served by the only server.
+fn the_console_reboots_its_own_board(lab: &mut Lab, host: &Host) {
+    require_programs(&["chromium"]);
+    let desk = lab.add_node();
+    let browser = Browser::start(&lab.network_namespace(desk));
+    browser.resize(1280, 800);
+    browser.open(call(&lab.nodes[0], "console --admin").must().stdout.trim());
+    for label in ["Nodes", &lab.nodes[0].name, "Reboot"] {
+        browser.press(label);
+    }
+    browser.see(&format!("Reboot {}?", lab.nodes[0].name));
+    browser.press("Reboot it");
+
+    assert!(eventually(|| host.is_rebooting()));
+    lab.nodes[0].stop();
+    browser.see("No connection");
+    host.boot(&mut lab.nodes[0]);
+    browser.see("It is back");
+    browser.see("Empty for maintenance");
+    call(&lab.nodes[0], "node reboot").must();
 }

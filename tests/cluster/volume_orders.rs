@@ -227,7 +227,7 @@ fn a_lost_board_needs_consent_for_its_binds(cluster: &mut Cluster) {
     fs::write(&file, "newer").unwrap();
 
     servers
-        .call("volume restore data -n home --replace")
+        .call("volume restore data -n home --replace --size 1Gi")
         .must_fail_with("has other files in");
     let question = format!("the files in {} on node-", cluster.path("home/data"));
     let refused = servers.call("volume restore --all");

@@ -274,6 +274,9 @@ fn changes_a_variable(browser: &Browser, node: &TestNode) {
         || seen(in_web(node, &["env"])).contains("TOWN=Köln $(PASSWORD)\n")
     ));
     assert!(in_web(node, &["env"]).contains("PASSWORD=sesame\n"));
+    browser.press("Undo last change");
+    browser.see("Its variables keep their present values");
+    browser.press("Cancel");
     browser.press("Back");
 }
 
@@ -312,11 +315,15 @@ fn pastes_manifests(browser: &Browser, node: &TestNode) {
     browser.see("2 of 2 ready");
 
     browser.press("blog");
-    for label in ["One copy fewer", "One copy fewer", "Apply", "Back", "Start"] {
-        browser.press(label);
+    for state in ["1 of 1 ready", "0 of 0 ready"] {
+        browser.press("One copy fewer");
+        browser.press("Apply");
+        browser.see(state);
     }
+    browser.press("Back");
+    browser.press("Start");
     browser.see("The start of news is done.");
-    browser.see("2 of 2 ready");
+    browser.see("1 of 1 ready");
 
     browser.press("blog");
     fill(browser, "input[name='$TOWN']", "Hull");

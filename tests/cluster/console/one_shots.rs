@@ -66,12 +66,20 @@ pub fn a_crashed_service_is_no_one_shot() {
     browser.see("Newer images for: worker.");
     browser.see("1 of 1 ready");
 
-    browser.press("seed");
-    browser.see("Settings");
-    browser.press("Restart");
-    browser.see("seed is a one-shot");
-    browser.press("Cancel");
-    browser.press("Back");
+    for (width, height) in [(390, 844), (1280, 800)] {
+        browser.resize(width, height);
+        browser.press("Restart");
+        browser.see("keep their files: worker.");
+        browser.press("Cancel");
+
+        browser.press("seed");
+        browser.see("Settings");
+        browser.press("Restart");
+        browser.see("seed is a one-shot");
+        browser.press("Cancel");
+        browser.press("Back");
+        browser.see("Compose project");
+    }
 
     // The worker ends on the signal, with an exit code other than 0.
     browser.see("Compose project");

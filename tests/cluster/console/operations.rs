@@ -210,6 +210,7 @@ impl Site {
 
         self.browser.open(&self.console);
         if button.starts_with("Empty") {
+            self.browser.resize(1280, 800);
             for label in ["Nodes", &self.lab.nodes[AGENT].name, button, "Empty it"] {
                 self.browser.press(label);
             }
