@@ -18,14 +18,6 @@ pub enum Earlier {
     AlsoIfDone,
 }
 
-/// A server of 0.4.0 has none, and neither has a user who may order none.
-pub async fn known(session: &Session) -> Result<Vec<Operation>, anyhow::Error> {
-    match operation::list(&session.client).await {
-        Err(error) if matches!(error.code(), Some(403 | 404)) => Ok(Vec::new()),
-        listed => Ok(listed?),
-    }
-}
-
 /// Returns the operation when it has ended. The command's options are the consent to the preview's warnings.
 pub async fn run(
     session: &Session,
@@ -33,7 +25,7 @@ pub async fn run(
     earlier: Earlier,
 ) -> Result<Operation, anyhow::Error> {
     let (client, title) = (&session.client, order.title());
-    let operations = known(session).await?;
+    let operations = operation::known(client).await?;
 
     // A later operation has outdated any earlier one's result.
     let last = (operations.into_iter()).rfind(|known| known.subject == order.subject());

@@ -57,7 +57,7 @@ pub async fn cancel(session: &Session, claim: &str) -> Result<(), anyhow::Error>
     let volume_before = operations.volume_of_claim().await?;
 
     let subject = Subject::claim(&session.namespace, claim);
-    let mut ordered = orders::known(session).await?;
+    let mut ordered = operation::known(&session.client).await?;
     ordered.retain(|known| known.subject == subject && known.state != State::Done);
     for known in &ordered {
         operation::dismiss(&session.client, &known.id).await?;
