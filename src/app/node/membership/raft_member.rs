@@ -43,7 +43,17 @@ impl Node {
             .mesh
             .serve(Service::Raft, Arc::new(RaftHandler(raft.message_handler())));
         // A failed store is not closed, because it may never finish a flush.
-        await_rejoin(&raft, &dir).await?;
+        // A server that has just followed a new generation may learn only now that it was removed.
+        let retiring = async {
+            membership.mesh.removed().await;
+            raft.control().retire().await;
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            rejoined = await_rejoin(&raft, &dir) => rejoined?,
+            () = retiring => {}
+        }
         // A joined server is a member by its own store; one that has not joined yet must not create a new cluster.
         let is_member = raft
             .status()
