@@ -98,14 +98,16 @@ function workload(page, target) {
   const canScale = { value: false };
   let actions = [];
   let pods;
-  let generation;
+  let version;
   maySet(kind, namespace).then((allowed) => ((canScale.value = allowed), page.update()));
   may('patch', 'apps', target.resource.plural, namespace).then((allowed) => ((page.state.mayChange = allowed), page.update()));
   return (current, cluster) => {
-    if (generation !== current.metadata.generation) {
-      // Another version may be the previous one now.
-      generation = current.metadata.generation;
-      workloadActions(target).then((buttons) => ((actions = buttons), page.update()), () => (generation = undefined));
+    // Another revision may be the previous one now. A new one may appear only when the old pods are gone.
+    const { observedGeneration, updatedReplicas } = current.status ?? {};
+    const seen = [current.metadata.generation, observedGeneration, updatedReplicas].join();
+    if (version !== seen) {
+      version = seen;
+      workloadActions(target).then((buttons) => ((actions = buttons), page.update()), () => (version = undefined));
     }
     pods ??= podsOf(page, namespace, labelsOf(current.spec.selector?.matchLabels));
     const { replicas } = current.spec;
