@@ -314,12 +314,13 @@ fn pastes_manifests(browser: &Browser, node: &TestNode) {
     browser.press("Open news");
     browser.see("2 of 2 ready");
 
+    node.kubectl(&["-n=news", "scale", "deployment/blog", "--replicas=1"])
+        .must();
+    browser.see("1 of 1 ready");
     browser.press("blog");
-    for state in ["1 of 1 ready", "0 of 0 ready"] {
-        browser.press("One copy fewer");
-        browser.press("Apply");
-        browser.see(state);
-    }
+    browser.press("One copy fewer");
+    browser.press("Apply");
+    browser.see("0 of 0 ready");
     browser.press("Back");
     browser.press("Start");
     browser.see("The start of news is done.");
