@@ -62,7 +62,11 @@ fn a_restore_without_its_command_ends_or_is_cancelled() {
             board.compose(line).must_fail_with("restore still runs");
         }
     };
-    let await_start = || assert!(eventually(|| board.compose("exec app true").ok));
+    // The leader starts the project, and a script's own `start` still succeeds.
+    let await_start = || {
+        assert!(eventually(|| board.compose("exec app true").ok));
+        board.compose("start").must();
+    };
     write_everywhere(&board, "old");
     board.back_up();
     write_everywhere(&board, "new");
