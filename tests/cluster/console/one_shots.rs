@@ -57,8 +57,11 @@ pub fn a_crashed_service_is_no_one_shot() {
     browser.press("shop");
     browser.see("has ended");
     browser.see("0 of 1 ready");
+    let seed_generation = || node.value("shop", "deployment/seed", "{.metadata.generation}");
+    let before = seed_generation();
     confirm(&browser, "Restart");
     browser.see("The restart of shop is done.");
+    assert_eq!(seed_generation(), before);
     assert_eq!([restarts("worker"), restarts("seed")], ["1", "0"]);
 
     import("mended");
