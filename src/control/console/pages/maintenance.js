@@ -41,7 +41,8 @@ export function followMaintenance(page, name) {
   return () => {
     if (!record) return { actions: [] };
     const turn = record.turns[name];
-    const isOpen = turn && !ENDED.includes(turn.phase);
+    // The server refuses a new order until the leader has lifted the last one's cordon.
+    const isOpen = turn && (!ENDED.includes(turn.phase) || turn.holdsCordon);
     const begin = (purpose) => act(t.maintenance[purpose].begin, purpose, () => order(purpose, name));
     return {
       actions: isOpen ? [act(t.maintenance[turn.purpose].end, 'end', end)] : [begin('switchOff'), begin('reboot')],
