@@ -40,6 +40,9 @@ pub const GATE: &str = POD_OPTIONS;
 /// The name of a project's claim, and of its volume in each pod.
 pub const CLAIM: &str = "data";
 
+/// The label `app` of the Jobs that delete a project's volumes, and of their pods.
+pub const DELETION_APP: &str = "compose-delete-volumes";
+
 /// A server of 0.4.0 removes [`RUNS_COMPOSE`] from a node that stops declaring this feature.
 pub const NODE_FEATURE: &str = "CoracleCompose";
 /// A node with this feature knows all [`PodOptions`], allows a service's own sysctls, and answers at [`CHECK_PATH`].

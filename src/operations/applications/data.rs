@@ -10,7 +10,7 @@ use coracle_diagnosis::gather::{fetch, items};
 use coracle_kubelet::compose_claim::down::{DELETE_VOLUMES, ONLY_BESIDE_DATA, Remainder};
 use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_orders::progress::Progress;
-use coracle_records::compose;
+use coracle_records::compose::{self, DELETION_APP};
 use coracle_restores::objects::{CLAIM, JOB, NAMESPACE, NODE, POD, POLL, VOLUME, is_terminating};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -18,9 +18,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The label `app` of the Jobs.
-const JOB_APP: &str = "compose-delete-volumes";
-/// A Job that a snapshot brings back, or a node after its absence, must not delete newer data.
+/// A node that returns after its absence must not delete newer data.
 const JOB_DEADLINE_SECONDS: u32 = 600;
 /// For the Job's start, and for each deletion.
 const STEP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -59,7 +57,7 @@ struct Deleting<'a> {
 }
 
 fn job_name(run: &str) -> String {
-    format!("{JOB_APP}-{run}")
+    format!("{DELETION_APP}-{run}")
 }
 
 impl Deletion {
@@ -125,7 +123,7 @@ impl Deleting<'_> {
             !project.named(deployments).await?.is_empty()
         } else {
             let pods = project.claim_users().await?;
-            let is_other = |pod| !is_terminating(pod) && label(pod, "app") != JOB_APP;
+            let is_other = |pod| !is_terminating(pod) && label(pod, "app") != DELETION_APP;
             pods.iter().any(is_other) || !project.workloads().await?.is_empty()
         };
         ensure!(
@@ -165,7 +163,7 @@ impl Deleting<'_> {
         let mut pod = pod_spec(compose::CLAIM, &step);
         pod.set("terminationGracePeriodSeconds", 1);
         pod.set("activeDeadlineSeconds", JOB_DEADLINE_SECONDS);
-        let labels = json!({"app": JOB_APP});
+        let labels = json!({"app": DELETION_APP});
         let job = json!({
             "apiVersion": "batch/v1",
             "kind": "Job",
@@ -216,7 +214,7 @@ pub async fn end_job(project: &Project, run: &str) -> Result<(), anyhow::Error> 
 
 /// Ends the Jobs that an operation has not been able to clean up.
 pub async fn end_deletion_jobs(project: &Project) -> Result<(), anyhow::Error> {
-    let selector = format!("app={JOB_APP}");
+    let selector = format!("app={DELETION_APP}");
     let jobs = if_allowed(project.objects().list(JOB, &selector).await)?;
     for job in jobs.into_iter().flatten() {
         delete_job(project, name_of(&job)).await?;

@@ -9,6 +9,7 @@ mod begin;
 pub(crate) mod config_map;
 mod ending;
 pub(crate) mod forks;
+pub(crate) mod open_orders;
 pub(crate) mod serving_mode;
 pub(crate) mod transition;
 

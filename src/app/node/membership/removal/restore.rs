@@ -5,7 +5,7 @@
 
 use super::{FILE, RemovedNode, RemovedNodes, secret};
 use crate::data_dir::private_file;
-use crate::generation::config_map;
+use crate::generation::{config_map, open_orders};
 use crate::pki::{AUTHORITY, TOKEN_KEYS};
 use crate::{ClusterConfig, KEY_ANNOTATION};
 use anyhow::Context;
@@ -52,7 +52,7 @@ pub struct SnapshotAccess {
     pub(crate) key_secrets: Vec<String>,
     /// Store keys of the objects to leave out.
     omitted: BTreeSet<String>,
-    /// By store key: replicated volumes, amended so that their copies can bring newer records.
+    /// By store key: what replaces an object, such as a replicated volume whose copies may bring a newer record.
     amended: BTreeMap<String, Vec<u8>>,
 }
 
@@ -67,6 +67,10 @@ impl SnapshotAccess {
         let object = || serde_json::from_slice::<Value>(json).with_context(unreadable);
         if let Some(generation) = config_map::from_snapshot(key, json) {
             self.generation = generation;
+        } else if open_orders::deletes_data(key, json).with_context(unreadable)? {
+            self.omitted.insert(key.to_owned());
+        } else if let Some(record) = open_orders::cancel_maintenance(key, json) {
+            self.amended.insert(key.to_owned(), record);
         } else if let Some(name) = key.strip_prefix("nodes/") {
             let node = object()?;
             let annotations = node.pointer("/metadata/annotations");
