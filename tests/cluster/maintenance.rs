@@ -63,7 +63,7 @@ metadata: {name: clerk}
 rules:
 - {nonResourceURLs: [/coracle/maintenance, /coracle/maintenance/*], verbs: ['*']}
 - {apiGroups: [''], resources: [nodes, pods, nodes/proxy], verbs: [get, list, patch]}
-- {apiGroups: [''], resources: [configmaps], verbs: [create]}
+- {apiGroups: [''], resources: [configmaps], verbs: [create, get, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -109,9 +109,14 @@ fn a_maintenance_outlasts_its_client_and_its_leader() {
     node.apply(CLERK);
     call(node, &format!("{order} --force --as=clerk"))
         .must_fail_with("cannot create pods/eviction");
-    let forged =
-        "create configmap coracle-maintenance -n kube-system --from-literal=a=b --as=clerk";
-    call(node, forged).must_fail_with("change this record");
+    let as_clerk = |command: &str| call(node, &format!("{command} -n kube-system --as=clerk"));
+    for record in ["coracle-maintenance", "coracle-backup", "coracle-restore"] {
+        as_clerk(&format!("create configmap {record} --from-literal=a=b"))
+            .must_fail_with("change this record");
+    }
+    as_clerk("create configmap election --from-literal=a=b").must();
+    as_clerk("label configmap election coracle.dev/volume-replacement=")
+        .must_fail_with("change this record");
     call(node, &format!("node doctor {name} --as=clerk")).must_fail_with("nodes/proxy");
     call(node, &format!("node reboot {name}")).must_fail_with("nothing would start it again");
     call(node, &order).must_fail_with("Pod default/bare would be lost");

@@ -14,6 +14,7 @@ mod limit_range;
 mod mirror;
 mod namespace_defaults;
 mod node_restriction;
+mod orders;
 pub(crate) mod pod_security;
 mod policies;
 mod priority;
@@ -66,7 +67,7 @@ impl Api {
             }
             ("", "pods") => self.admit_pod(kind, object),
             ("", "secrets") => Ok(protected_state::check(call, &Value::Null, object)),
-            ("", "configmaps") => Ok(protected_state::check_orders(call, &Value::Null, object)),
+            ("", "configmaps") => self.check_order(call, &Value::Null, object),
             (sites::GROUP, sites::PLURAL) => {
                 self.check_site_approval(call.user, &Value::Null, object)
             }
@@ -135,7 +136,7 @@ impl Api {
 
         let verdict = match (kind.group, kind.plural, part) {
             ("", "secrets", None) => Ok(protected_state::check(call, before, object)),
-            ("", "configmaps", None) => Ok(protected_state::check_orders(call, before, object)),
+            ("", "configmaps", None) => self.check_order(call, before, object),
             (sites::GROUP, sites::PLURAL, None) => {
                 self.check_site_approval(call.user, before, object)
             }

@@ -1,13 +1,11 @@
 //! Protects the Secrets in which servers keep their options and keys: those of the release channel, of the hub, and of
-//! operations. It also protects the ConfigMaps whose orders the leader carries out with all rights.
+//! operations.
 
 use super::AdmissionRequest;
-use crate::server::authz::rbac::ADMINISTRATORS;
 use crate::server::request::call::Call;
 use crate::server::sites::{self, HUB_USER};
 use crate::status::{ApiError, ApiResult};
 use coracle_object::json_fields::{Fields, text};
-use coracle_records::maintenance;
 use serde_json::Value;
 
 const NAMESPACE: &str = "kube-system";
@@ -76,25 +74,6 @@ pub(super) fn check(call: &Call<'_>, before: &Value, secret: &Value) -> Result<(
         return Ok(());
     }
     Err(owner.refusal.to_owned())
-}
-
-/// Charts often get the right to write ConfigMaps in `kube-system`, for their elections.
-pub(super) fn check_orders(
-    call: &Call<'_>,
-    before: &Value,
-    config_map: &Value,
-) -> Result<(), String> {
-    let is_record = text(config_map, "/metadata/namespace") == NAMESPACE
-        && text(config_map, "/metadata/name") == maintenance::NAME;
-    let is_administrator =
-        |user: &crate::User| user.groups.iter().any(|group| group == ADMINISTRATORS);
-    if !is_record
-        || call.user.is_none_or(is_administrator)
-        || before.field("data") == config_map.field("data")
-    {
-        return Ok(());
-    }
-    Err("only `coracle node maintenance` and `coracle node reboot` change this record".to_owned())
 }
 
 impl AdmissionRequest<'_> {
