@@ -36,7 +36,7 @@ impl Operation {
 
     /// Whether it may change one of these parts of the subject.
     pub fn concerns(&self, subject: &Subject, scope: &BTreeSet<String>) -> bool {
-        self.subject == *subject
+        self.subject.overlaps(subject)
             && (scope.is_empty() || self.scope.is_empty() || !self.scope.is_disjoint(scope))
     }
 }
@@ -50,6 +50,19 @@ pub struct Subject {
 }
 
 impl Subject {
+    /// The name that stands for all objects of the namespace, or without one for those of the cluster.
+    pub const ALL: &str = "*";
+
+    fn overlaps(&self, other: &Subject) -> bool {
+        self == other || self.includes(other) || other.includes(self)
+    }
+
+    fn includes(&self, other: &Subject) -> bool {
+        self.name == Subject::ALL
+            && self.kind == other.kind
+            && (self.namespace.is_empty() || self.namespace == other.namespace)
+    }
+
     pub fn application(namespace: &str) -> Subject {
         Subject {
             kind: "Namespace".to_owned(),
@@ -118,3 +131,22 @@ impl std::fmt::Display for Failure {
 }
 
 impl std::error::Error for Failure {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_claims_overlap_with_each() {
+        let data = Subject::claim("shop", "data");
+        for (other, expected) in [
+            (Subject::claim("shop", Subject::ALL), true),
+            (Subject::claim("", Subject::ALL), true),
+            (Subject::claim("blog", Subject::ALL), false),
+            (Subject::claim("shop", "cache"), false),
+        ] {
+            let both_ways = (data.overlaps(&other), other.overlaps(&data));
+            assert_eq!(both_ways, (expected, expected), "{other:?}");
+        }
+    }
+}

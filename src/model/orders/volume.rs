@@ -127,7 +127,7 @@ impl Order {
             Order::Replicate(order) => Subject::claim(&order.namespace, &order.claim),
             Order::Restore(order) => Subject::claim(&order.namespace, &order.claim),
             Order::RestoreAll(order) => {
-                Subject::claim(order.namespace.as_deref().unwrap_or_default(), "*")
+                Subject::claim(order.namespace.as_deref().unwrap_or_default(), Subject::ALL)
             }
             Order::FinishRestore(order) => Subject::claim(&order.namespace, compose::CLAIM),
         }

@@ -9,7 +9,7 @@ use coracle_object::clock;
 use coracle_orders::progress::Progress;
 use coracle_orders::{Failure, State};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Reports within this time share a write. A checkpoint is stored at once.
@@ -26,11 +26,18 @@ const BEGIN_WITHIN_SECONDS: i64 = 900;
 const MESSAGE_CHARS_MAX: usize = 16_000;
 
 /// Returns when the record has ended or is gone. No step is taken while the record cannot be stored.
-pub async fn drive(clients: &Clients, id: String, open: watch::Receiver<Open>) {
+///
+/// Operations begin one at a time, each while it holds `beginning`.
+pub async fn drive(
+    clients: &Clients,
+    id: String,
+    open: watch::Receiver<Open>,
+    beginning: &Mutex<()>,
+) {
     let mut changes = open.clone();
     let driving = async {
         let mut pause = RETRY_PAUSE;
-        while let Err(error) = attempt(clients, &id, &open).await {
+        while let Err(error) = attempt(clients, &id, &open, beginning).await {
             if pause == RETRY_PAUSE {
                 tracing::warn!("operation {id} is interrupted, and will go on: {error}");
             }
@@ -44,7 +51,12 @@ pub async fn drive(clients: &Clients, id: String, open: watch::Receiver<Open>) {
     }
 }
 
-async fn attempt(clients: &Clients, id: &str, open: &watch::Receiver<Open>) -> Result<(), Error> {
+async fn attempt(
+    clients: &Clients,
+    id: &str,
+    open: &watch::Receiver<Open>,
+    beginning: &Mutex<()>,
+) -> Result<(), Error> {
     let found = Record::find(&clients.own, id).await?;
     let Some((Some(task), record)) = found.map(|mut record| (record.task.take(), record)) else {
         return Ok(());
@@ -56,6 +68,7 @@ async fn attempt(clients: &Clients, id: &str, open: &watch::Receiver<Open>) -> R
         progress: Progress::new(record.status.journal.clone()),
         record,
         open,
+        beginning,
     };
     Ok(driver.run().await?)
 }
@@ -67,6 +80,7 @@ struct Driver<'a> {
     task: Task,
     progress: Progress,
     open: &'a watch::Receiver<Open>,
+    beginning: &'a Mutex<()>,
 }
 
 impl Driver<'_> {
@@ -127,6 +141,21 @@ impl Driver<'_> {
         }
         if clock::age_seconds(request.ordered, clock::now().as_second()) > BEGIN_WITHIN_SECONDS {
             let failure = Failure::new("it was not begun in time, so nothing was changed");
+            self.end(State::Failed, Some(failure)).await?;
+            return Ok(false);
+        }
+
+        // Two servers can each accept an order before they see the other's record.
+        let _guard = self.beginning.lock().await;
+        let mut records = Record::list(self.own).await?.into_iter().flatten();
+        let is_rival = |other: &Record| {
+            other.status.state != State::Waiting && other.conflicts_with(&request.header)
+        };
+        if let Some(rival) = records.find(is_rival) {
+            let title = rival.request.header.title;
+            let failure = Failure::new(format!(
+                "the {title} has begun first, so nothing was changed"
+            ));
             self.end(State::Failed, Some(failure)).await?;
             return Ok(false);
         }

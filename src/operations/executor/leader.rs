@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::Secret;
 use std::collections::BTreeMap;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 /// The operations that have not ended, each with the reason of its cancellation.
 pub type Open = BTreeMap<String, Option<String>>;
@@ -16,6 +16,7 @@ pub type Open = BTreeMap<String, Option<String>>;
 pub async fn run(clients: Clients) {
     let mut events = informer::<Secret>(&clients.own, record::scope());
     let open = watch::Sender::new(Open::new());
+    let beginning = Mutex::new(());
     let mut drivers = FuturesUnordered::new();
 
     loop {
@@ -28,7 +29,12 @@ pub async fn run(clients: Clients) {
         let mut new_ids = Vec::new();
         open.send_modify(|open| new_ids = apply(open, event));
         for id in new_ids {
-            drivers.push(Box::pin(driver::drive(&clients, id, open.subscribe())));
+            drivers.push(Box::pin(driver::drive(
+                &clients,
+                id,
+                open.subscribe(),
+                &beginning,
+            )));
         }
     }
 }

@@ -120,10 +120,7 @@ impl<'a> Orders<'a> {
         let mut replaced = Vec::new();
         for record in records {
             let earlier = &record.request.header;
-            let runs_beside = !earlier.is_exclusive
-                && earlier.title == header.title
-                && record.cancellation.is_none();
-            if record.has_ended() || !overlaps(header, record) || runs_beside {
+            if !record.conflicts_with(header) {
                 continue;
             }
 
@@ -190,10 +187,6 @@ impl<'a> Orders<'a> {
     }
 }
 
-fn overlaps(header: &Header, record: &Record) -> bool {
-    (record.operation()).concerns(&header.subject, &header.scope)
-}
-
 fn check_limits(records: &[Record], user: &User) -> Result<(), Error> {
     let open = || records.iter().filter(|record| !record.has_ended());
     let own = open().filter(|record| record.request.user.name == user.name);
@@ -218,7 +211,7 @@ fn outdated<'r>(header: &Header, records: &'r [Record], now: i64) -> Vec<&'r Rec
     let mut kept: BTreeMap<&str, usize> = BTreeMap::new();
     ended.retain(|record| {
         let age = now - record.status.ended.unwrap_or_default();
-        let is_obsolete = record.status.state != State::Failed || overlaps(header, record);
+        let is_obsolete = record.status.state != State::Failed || record.overlaps(header);
         let is_full = kept.values().sum::<usize>() >= ENDED_MAX;
         let own = kept.entry(&record.request.user.name).or_default();
 

@@ -176,6 +176,18 @@ impl Record {
         self.status.state.has_ended()
     }
 
+    pub fn overlaps(&self, header: &Header) -> bool {
+        self.operation().concerns(&header.subject, &header.scope)
+    }
+
+    /// Whether the operation of `header` must not run beside this one.
+    pub fn conflicts_with(&self, header: &Header) -> bool {
+        let own = &self.request.header;
+        let is_repeated =
+            !own.is_exclusive && own.title == header.title && self.cancellation.is_none();
+        !self.has_ended() && self.overlaps(header) && !is_repeated
+    }
+
     pub fn operation(&self) -> Operation {
         let (Request { header, .. }, status) = (&self.request, &self.status);
         let is_cancelling = self.cancellation.is_some() && !self.has_ended();
