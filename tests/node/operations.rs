@@ -14,6 +14,7 @@ tests![
     an_operation_needs_the_rights_of_its_steps_until_its_end,
     ctrl_c_saves_the_data_and_the_last_word_counts,
     a_stop_holds_against_an_autoscaler,
+    of_two_accepted_orders_only_one_begins,
     a_deletion_yields_only_to_those_who_may_and_spares_data_in_use,
 ];
 
@@ -232,4 +233,34 @@ fn a_deletion_yields_only_to_those_who_may_and_spares_data_in_use() {
     call(&project.line("up --wait")).must();
     call(&project.line("exec db ls /data/rows")).must();
     call("delete namespace operation-late --wait=false").must();
+}
+
+/// The records are those of two servers that have accepted their orders at the same moment.
+fn of_two_accepted_orders_only_one_begins() {
+    let subject = json!({"kind": "Namespace", "namespace": "", "name": "simultaneous"});
+    let now = jiff::Timestamp::now();
+    let steps = json!({"application": {"namespace": "default", "project": "", "run": "", "time": now, "steps": []}});
+    for (id, state, task) in [
+        ("first", "running", Value::Null),
+        ("second", "waiting", steps),
+    ] {
+        let header = json!({"title": format!("{id} order"), "subject": subject, "scope": [], "isExclusive": true, "deletesData": false, "rights": []});
+        let user = json!({"name": "ann", "groups": ["system:masters"], "uid": "", "extra": {}});
+        let request = json!({"header": header, "user": user, "ordered": now.as_second(), "generation": "", "replaces": []});
+        let record = json!({
+            "apiVersion": "v1", "kind": "Secret",
+            "metadata": {"name": format!("coracle-operation-{id}"), "namespace": "kube-system", "labels": {"coracle.dev/operation": ""}},
+            "stringData": {"request": request.to_string(), "task": task.to_string(), "status": json!({"state": state}).to_string()},
+        });
+        let create = [
+            "create",
+            "-f-",
+            "--as=system:coracle:operations",
+            "--as-group=system:masters",
+        ];
+        shared().kubectl_input(&create, &record.to_string()).must();
+    }
+
+    call("operation follow second").must_fail_with("the first order has begun first");
+    call("delete -n kube-system secret coracle-operation-first").must();
 }
