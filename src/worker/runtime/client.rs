@@ -8,19 +8,20 @@ use super::connection::Connection;
 use super::exec::ExecSession;
 use super::exec_files::Sweeper;
 use super::protocol::{
-    CONFIG_FILE, LOG_FLOOD_FILE, PID_FILE, Request, Response, SOCKET_FILE, ShimConfig,
+    CONFIG_FILE, IPC_OWNER_LINK, LOG_FLOOD_FILE, NETWORK_OWNER_LINK, PID_FILE, Request, Response,
+    SOCKET_FILE, ShimConfig,
 };
 use super::removal::remove_dead_pod;
 use super::spawn::spawn_shim;
 use super::types::{
-    AttachSpec, ContainerSpec, ContainerState, ContainerStatus, ExecSpec, RunId, RuntimeConfig,
-    RuntimeError, RuntimeEvent, SandboxSpec, SandboxStatus,
+    AttachSpec, ContainerSpec, ContainerState, ContainerStatus, ExecSpec, NetworkOwner, RunId,
+    RuntimeConfig, RuntimeError, RuntimeEvent, SandboxSpec, SandboxStatus,
 };
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -184,6 +185,15 @@ impl Runtime {
 
     /// Starts the pod's shim with its namespaces and cgroup. The network namespace has no interfaces yet.
     pub async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<SandboxStatus, RuntimeError> {
+        self.create_sandbox_beside(spec, None).await
+    }
+
+    /// With an `owner`, the pod gets no network namespace of its own.
+    pub async fn create_sandbox_beside(
+        &self,
+        spec: &SandboxSpec,
+        owner: Option<&NetworkOwner>,
+    ) -> Result<SandboxStatus, RuntimeError> {
         let uid = &spec.pod_uid;
         if uid.is_empty() || uid.contains('/') || uid.starts_with('.') || spec.cgroup.contains("..")
         {
@@ -201,9 +211,12 @@ impl Runtime {
             let (layout, path) = (self.layout.clone(), path.clone());
             run_blocking(move || remove_dead_pod(&layout, &path)).await?;
         }
-        self.write_pod_files(&path, spec).map_err(|e| {
-            error_while(format!("writing the pod's files to {}", path.display()), e)
-        })?;
+        let written = self.write_pod_files(&path, spec);
+        written
+            .and_then(|()| owner.map_or(Ok(()), |owner| self.link_to_owner(&path, owner)))
+            .map_err(|e| {
+                error_while(format!("writing the pod's files to {}", path.display()), e)
+            })?;
         let started = spawn_shim(&self.config.executable, &path).await;
         let connection = match started {
             Ok(()) => Connection::open(&path.join(SOCKET_FILE), uid, self.events.clone())
@@ -247,6 +260,27 @@ impl Runtime {
         };
         let bytes = postcard::to_vec(&config).map_err(io::Error::other)?;
         fs::write(path.join(CONFIG_FILE), bytes)
+    }
+
+    /// These links are no part of the [`SandboxSpec`], because the shims of earlier releases send that back.
+    fn link_to_owner(&self, path: &Path, owner: &NetworkOwner) -> io::Result<()> {
+        let its = self.config.run_dir.join(&owner.pod_uid);
+        // A VPN client names its resolver there, for all users of its network.
+        for name in [RESOLV_CONF, "hosts"] {
+            fs::remove_file(path.join(name))?;
+            fs::hard_link(its.join(name), path.join(name))?;
+        }
+
+        if owner.shares_ipc {
+            symlink(&its, path.join(IPC_OWNER_LINK))?;
+        }
+        symlink(its, path.join(NETWORK_OWNER_LINK))
+    }
+
+    /// Identifies the pod's network namespace. `None`: it has no sandbox.
+    pub fn network_namespace(&self, pod_uid: &str) -> Option<u64> {
+        let path = format!("/proc/{}/ns/net", self.shim_pid(pod_uid)?);
+        Some(fs::metadata(path).ok()?.ino())
     }
 
     /// Kills all processes of the pod and removes its shim, namespaces and cgroup; directories in `state_dir` stay.

@@ -18,6 +18,10 @@ pub const LENGTH_BYTES: usize = 4;
 /// File in a pod's run directory with the shim's configuration, also needed to remove the pod.
 pub const CONFIG_FILE: &str = "shim.config";
 pub const SOCKET_FILE: &str = "shim.sock";
+/// A link to the run directory of the pod whose network namespace the shim enters.
+pub const NETWORK_OWNER_LINK: &str = "network-owner";
+/// The same for its IPC namespace and `/dev/shm`.
+pub const IPC_OWNER_LINK: &str = "ipc-owner";
 pub const PID_FILE: &str = "shim.pid";
 /// The shim creates it whenever it slows down a flood of output.
 pub const LOG_FLOOD_FILE: &str = "log.flood";

@@ -44,6 +44,14 @@ pub struct SandboxSpec {
     pub first_user: Option<u32>,
 }
 
+/// Another pod, whose network namespace a new sandbox enters. They have the same `/etc/hosts` and `/etc/resolv.conf`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NetworkOwner {
+    pub pod_uid: String,
+    /// The sandbox also gets its IPC namespace and `/dev/shm`.
+    pub shares_ipc: bool,
+}
+
 /// How later mounts propagate between the host and the container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Propagation {

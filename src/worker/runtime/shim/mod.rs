@@ -23,6 +23,7 @@ mod idmap;
 mod launch;
 mod log_throttle;
 mod namespaces;
+mod owner;
 mod pod_init;
 mod privileges;
 mod program;

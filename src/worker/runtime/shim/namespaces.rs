@@ -1,6 +1,9 @@
 //! The pod's namespaces. The shim creates them and its containers join them.
 
+use super::owner::Owner;
 use super::user_namespace;
+use crate::mount_api::attach_tree;
+use crate::protocol::{IPC_OWNER_LINK, NETWORK_OWNER_LINK};
 use crate::types::{DOMAIN_NAME_SYSCTL, HOSTNAME_SYSCTL, SandboxSpec};
 use coracle_host::mounts::{self, Mount};
 use coracle_records::sysctls::Namespace;
@@ -35,6 +38,20 @@ pub fn create(spec: &SandboxSpec, directory: &Path) -> Result<(), String> {
     if !spec.host_ipc {
         flags |= CloneFlags::CLONE_NEWIPC;
     }
+
+    let not_joined = |e| format!("entering the namespaces of the network's owner: {e}");
+    let owner = |link| Owner::behind(&directory.join(link)).map_err(not_joined);
+    let network_owner = owner(NETWORK_OWNER_LINK)?;
+    if let Some(owner) = &network_owner {
+        owner.enter_network().map_err(not_joined)?;
+        flags.remove(CloneFlags::CLONE_NEWNET);
+    }
+    let shared_shm = owner(IPC_OWNER_LINK)?.map(|owner| owner.enter_ipc());
+    let shared_shm = shared_shm.transpose().map_err(not_joined)?;
+    if shared_shm.is_some() {
+        flags.remove(CloneFlags::CLONE_NEWIPC);
+    }
+
     let failed = |e| format!("unsharing the pod's namespaces: {e} (this needs root)");
     unshare(CloneFlags::CLONE_NEWNS).map_err(failed)?;
     // Slave, not private: volumes mounted later on the host must appear here, but our mounts must not appear there.
@@ -67,25 +84,30 @@ pub fn create(spec: &SandboxSpec, directory: &Path) -> Result<(), String> {
     }
     let shm = directory.join("shm");
     std::fs::create_dir_all(&shm).map_err(|e| format!("creating {}: {e}", shm.display()))?;
-    let result = if spec.host_ipc {
-        mount(
+    let mounted = match shared_shm {
+        Some(tree) => attach_tree(&tree, &shm),
+        None => mount_shm(spec, &shm).map_err(Into::into),
+    };
+    mounted.map_err(|e| format!("mounting the pod's /dev/shm: {e}"))?;
+
+    if network_owner.is_none() {
+        set_network_defaults(spec);
+    }
+    set_sysctls(spec)
+}
+
+fn mount_shm(spec: &SandboxSpec, shm: &Path) -> nix::Result<()> {
+    if spec.host_ipc {
+        return mount(
             Some("/dev/shm"),
-            &shm,
+            shm,
             None::<&str>,
             MsFlags::MS_BIND,
             None::<&str>,
-        )
-    } else {
-        mount(
-            Some("shm"),
-            &shm,
-            Some("tmpfs"),
-            MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC,
-            Some(SHM_OPTIONS),
-        )
-    };
-    result.map_err(|e| format!("mounting the pod's /dev/shm: {e}"))?;
-    set_sysctls(spec)
+        );
+    }
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    mount(Some("shm"), shm, Some("tmpfs"), flags, Some(SHM_OPTIONS))
 }
 
 /// Sets the pod's sysctls in new namespaces, which end with their thread.
@@ -93,6 +115,7 @@ pub fn try_sysctls(spec: &SandboxSpec) -> Result<(), String> {
     let trial = || {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)
             .map_err(|e| format!("creating namespaces to try the sysctls: {e}"))?;
+        set_network_defaults(spec);
         set_sysctls(spec)
     };
     std::thread::scope(|scope| {
@@ -103,13 +126,16 @@ pub fn try_sysctls(spec: &SandboxSpec) -> Result<(), String> {
     })
 }
 
-fn set_sysctls(spec: &SandboxSpec) -> Result<(), String> {
+fn set_network_defaults(spec: &SandboxSpec) {
     if !spec.host_network {
         for (name, value) in NETWORK_SYSCTLS {
             // Older kernels lack these settings and do not need them.
             let _ = set_sysctl(spec, name, value);
         }
     }
+}
+
+fn set_sysctls(spec: &SandboxSpec) -> Result<(), String> {
     spec.sysctls
         .iter()
         .try_for_each(|(name, value)| set_sysctl(spec, name, value))
