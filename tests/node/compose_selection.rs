@@ -15,13 +15,13 @@ tests![
     up_fails_if_a_dependency_of_a_dependency_has_failed,
 ];
 
-struct Project {
+pub struct Project {
     name: &'static str,
     directory: TempDir,
 }
 
 impl Project {
-    fn new(name: &'static str, services: &[(&str, &str)]) -> Project {
+    pub fn new(name: &'static str, services: &[(&str, &str)]) -> Project {
         let directory = tempfile::tempdir().expect("temporary directory");
         let project = Project { name, directory };
         project.write(services);
@@ -29,12 +29,13 @@ impl Project {
     }
 
     /// Each service has a name, and keys in YAML's flow style that override those of a sleeping container.
-    fn write(&self, services: &[(&str, &str)]) {
+    pub fn write(&self, services: &[(&str, &str)]) {
         let mut lines = vec![
             format!("name: {}", self.name),
             format!(
                 "x-base: &base {{image: '{IMAGE}', command: sleep 3600, stop_grace_period: 1s}}"
             ),
+            "networks: {fixed: {ipam: {config: [{subnet: 172.28.0.0/24}]}}}".to_owned(),
             "volumes: {old: {}, new: {}}\nservices:".to_owned(),
         ];
         for (name, keys) in services {
@@ -44,17 +45,17 @@ impl Project {
             .expect("Compose file");
     }
 
-    fn run(&self, line: &str) -> CommandResult {
+    pub fn run(&self, line: &str) -> CommandResult {
         let file = format!("--file={}/compose.yaml", self.directory.path().display());
         let words = ["compose", &file].into_iter().chain(line.split(' '));
         shared().coracle(&words.collect::<Vec<_>>())
     }
 
-    fn pod_of(&self, service: &str) -> String {
+    pub fn pod_of(&self, service: &str) -> String {
         self.run(&format!("ps -aq {service}")).must().stdout
     }
 
-    fn remove(self) {
+    pub fn remove(self) {
         self.run("--profile * down -v --binds").must();
     }
 }
@@ -105,7 +106,8 @@ fn up_removes_only_services_that_are_left_out() {
     let project = Project::new("compose-without", &[("app", ""), ("admin", ""), guest]);
     project.run("--profile more up -d").must();
 
-    project.run("up -d").must_fail_with("guest shares its pod");
+    project.run("up -d").must();
+    project.run("exec guest true").must();
     project
         .run("--profile more up -d --without admin --without guest")
         .must();

@@ -21,6 +21,7 @@ mod cli_objects;
 mod cli_verbs;
 mod cluster_uploads;
 mod compose_data;
+mod compose_networks;
 mod compose_options;
 mod compose_rights;
 mod compose_selection;
@@ -201,6 +202,7 @@ fn main() -> ExitCode {
         resource_claims,
         pod_certificates,
         pod_fields,
+        compose_networks,
         compose_options,
         compose_rights,
         compose_selection,

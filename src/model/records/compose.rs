@@ -1,5 +1,6 @@
 //! What the objects of a Compose project tell kubelets, controllers and the DNS server.
 
+use crate::compose_network::{SharedNetwork, SubnetAddress};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -115,6 +116,12 @@ pub struct PodOptions {
     /// `network_mode: none`. The pod has an address like any other, but no interface besides the loopback.
     #[serde(skip_serializing_if = "is_default")]
     pub has_no_network: bool,
+    /// `network_mode: service:NAME`. The pod's own address leads nowhere.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shared_network: Option<SharedNetwork>,
+    /// One for each of its networks that has a subnet.
+    #[serde(skip_serializing_if = "is_default")]
+    pub subnet_addresses: Vec<SubnetAddress>,
     /// The pod does not start in a cluster without IPv6.
     #[serde(skip_serializing_if = "is_default")]
     pub needs_ipv6: bool,
@@ -145,6 +152,8 @@ impl PodOptions {
     pub fn basic(&self) -> PodOptions {
         let mut basic = PodOptions {
             has_no_network: false,
+            shared_network: None,
+            subnet_addresses: Vec::new(),
             needs_ipv6: false,
             nameservers: Vec::new(),
             hostname: None,

@@ -1,7 +1,8 @@
-//! What the Services of a Compose project tell the DNS server and the Service proxy.
+//! What the objects of a Compose project tell the node's network: its DNS server, its Service proxy and its pods' links.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 /// The networks of a Compose service with its names in each, as JSON.
 /// - On: Service
@@ -36,4 +37,34 @@ pub struct Membership {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_internal: bool,
     pub names: BTreeSet<String>,
+    /// The `ipv4_address`, to which the names lead inside the project.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<Ipv4Addr>,
+}
+
+/// A service runs in the network namespace of another one of its project.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SharedNetwork {
+    /// The other service's Deployment.
+    pub owner: String,
+    /// It also has the owner's IPC namespace and `/dev/shm`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_ipc: bool,
+}
+
+/// The most [`SubnetAddress`]es of a pod. Each costs rules on its node.
+pub const SUBNETS_MAX: usize = 16;
+
+/// The address of a service on a network with a `subnet`. It holds only between the pods of a namespace in that subnet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SubnetAddress {
+    pub address: Ipv4Addr,
+    pub prefix: u8,
+    /// It leads to the node.
+    pub gateway: Ipv4Addr,
+    /// The file names it, so the pod's interface has it too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_fixed: bool,
 }

@@ -5,7 +5,7 @@ use super::nft::{self, Chain};
 use super::veth::Veth;
 use super::{
     Network, NetworkConfig, NetworkError, anti_spoofing, api_service, bridge, host_port,
-    ingress_tag, lock_leases, masquerade, sysctl,
+    ingress_tag, lock_leases, masquerade, subnets, sysctl,
 };
 use coracle_object::ip_family::IpFamily;
 use futures::future::BoxFuture;
@@ -80,8 +80,9 @@ impl Network {
     /// elements with the same.
     pub(super) async fn apply_rules(&self) -> Result<(), NetworkError> {
         let (config, leases) = (self.config.clone(), self.leases.clone());
-        let chains = self.asked().chains(&config);
+        let mut chains = self.asked().chains(&config);
         nft::apply_newest(move || {
+            chains.extend(subnets::chains(&config, lock_leases(&leases).subnets()));
             let sets = format!("{}\n{}", masquerade::hairpin_sets(&config), host_port::MAPS);
             let elements = host_port::map_elements(&config, lock_leases(&leases).ports());
             nft::replace(&config.table, &sets, &chains) + &elements
@@ -121,6 +122,8 @@ impl HostStateOwner for Network {
                 value: "1".to_owned(),
             });
         }
+        let of_subnets = subnets::chains(config, self.leases().subnets());
+        resources.extend(of_subnets.iter().map(|chain| chain.resource(&config.table)));
         let requested = self.asked();
         for address in &requested.addresses {
             resources.push(HostResource::Address {

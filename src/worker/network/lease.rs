@@ -4,6 +4,7 @@
 
 use super::dns::{Asker, Forwarder};
 use super::host_port::HostPort;
+use super::subnets::Subnets;
 use super::{NetworkError, PodCidr};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,6 +15,8 @@ use std::sync::Arc;
 
 /// The line of [`Lease::has_own_resolvers`].
 const OWN_RESOLVERS: &str = "own-resolvers";
+/// Begins the line of [`Lease::subnets`], which goes on as JSON.
+const SUBNETS: &str = "subnets ";
 
 /// Content of a lease file: the UID in the first line, one host port in each further line, and last a Compose service's
 /// name.
@@ -24,6 +27,7 @@ pub struct Lease {
     pub asker: Option<Asker>,
     /// The node's resolvers must not see its questions, even before a new process has attached the pod again.
     pub has_own_resolvers: bool,
+    pub subnets: Option<Subnets>,
 }
 
 impl Lease {
@@ -37,6 +41,9 @@ impl Lease {
             service: service.to_owned(),
         });
         let has_own_resolvers = ports.lines().any(|line| line == OWN_RESOLVERS);
+        let subnets = ports
+            .lines()
+            .find_map(|line| serde_json::from_str(line.strip_prefix(SUBNETS)?).ok());
         // A damaged line closes its port until the pod is attached again.
         let ports = ports.lines().filter_map(|line| line.parse().ok());
         (!uid.is_empty()).then(|| Lease {
@@ -44,6 +51,7 @@ impl Lease {
             ports: ports.collect(),
             asker,
             has_own_resolvers,
+            subnets,
         })
     }
 
@@ -58,6 +66,9 @@ impl Lease {
         }
         if self.has_own_resolvers {
             let _ = write!(text, "\n{OWN_RESOLVERS}");
+        }
+        if let Some(subnets) = &self.subnets {
+            let _ = write!(text, "\n{SUBNETS}{}", serde_json::json!(subnets));
         }
         text
     }
@@ -174,6 +185,7 @@ impl Leases {
             ports: ports.to_owned(),
             asker: None,
             has_own_resolvers: false,
+            subnets: None,
         };
         self.write(address, lease)
     }
@@ -191,6 +203,26 @@ impl Leases {
 
     pub fn asker(&self, address: Ipv4Addr) -> Option<Asker> {
         self.held.get(&address)?.asker.clone()
+    }
+
+    pub fn set_subnets(&mut self, uid: &str, subnets: Subnets) -> Result<(), NetworkError> {
+        let Some((address, lease)) = self.get(uid) else {
+            return Ok(());
+        };
+        let lease = Lease {
+            subnets: Some(subnets),
+            ..lease.clone()
+        };
+        self.write(address, lease)
+    }
+
+    pub fn subnets_of(&self, uid: &str) -> Option<Subnets> {
+        self.get(uid)?.1.subnets.clone()
+    }
+
+    pub fn subnets(&self) -> impl Iterator<Item = (Ipv4Addr, &Subnets)> {
+        let held = self.held.iter();
+        held.filter_map(|(address, lease)| Some((*address, lease.subnets.as_ref()?)))
     }
 
     pub fn set_forwarder(

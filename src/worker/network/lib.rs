@@ -44,6 +44,7 @@ mod probe;
 pub mod reachability;
 mod routing_rules;
 pub mod services;
+mod subnets;
 mod sysctl;
 mod tc_programs;
 mod veth;
@@ -354,6 +355,7 @@ impl Network {
     ) -> Result<Address, NetworkError> {
         let (address, changed) = self.leases().lease(pod_uid, ports)?;
         let address = Address::new(address, self.config.cluster_cidr6);
+        let subnets = self.leases().subnets_of(pod_uid);
         let veth = Veth {
             host_link: veth::host_name(pod_uid),
             address,
@@ -361,6 +363,7 @@ impl Network {
             group: self.config.pod_link_group(),
             mtu: self.mtu.load(Ordering::Relaxed),
             has_ports: !ports.is_empty(),
+            fixed: subnets.map_or_default(|subnets| subnets.fixed()),
         };
         self.connect(&veth, namespace.clone()).await?;
         let link = (veth, namespace);
@@ -423,7 +426,11 @@ impl Network {
         self.asked().links.remove(pod_uid);
         // Delete the link first: the address is free only when no pod answers on it.
         self.netlink.delete(&veth::host_name(pod_uid)).await?;
+        let had_subnets = self.leases().subnets_of(pod_uid).is_some();
         let changed = self.leases().release(pod_uid)?;
+        if had_subnets {
+            self.apply_rules().await?;
+        }
         self.update_host_ports(&changed).await
     }
 

@@ -69,27 +69,27 @@ impl Netlink {
             .map_err(|error| netlink_error("set MTU of", name, error))
     }
 
-    /// Adds the address if it is missing, and removes the link's other IPv4 addresses.
-    pub async fn set_only_address(
+    /// Adds the single addresses that are missing, and removes the link's other IPv4 addresses.
+    pub async fn set_only_addresses(
         &self,
         index: u32,
-        address: Ipv4Addr,
-        prefix: u8,
+        addresses: &[Ipv4Addr],
     ) -> Result<(), NetworkError> {
-        self.add_address(index, address.into(), prefix).await?;
-        let failed =
-            |error| netlink_error("list other addresses beside", &address.to_string(), error);
-        let all = self.addresses_of(index).await.map_err(failed)?;
-        for one in all {
-            let own = one
-                .attributes
-                .contains(&AddressAttribute::Address(IpAddr::V4(address)))
-                && one.header.prefix_len == prefix;
-            if one.header.family == AddressFamily::Inet && !own {
+        for address in addresses {
+            self.add_address(index, (*address).into(), 32).await?;
+        }
+
+        let failed = |step| move |error| netlink_error(step, &format!("{addresses:?}"), error);
+        let all = self.addresses_of(index).await;
+        for one in all.map_err(failed("list other addresses beside"))? {
+            let is_it = |address: &Ipv4Addr| {
+                one.attributes
+                    .contains(&AddressAttribute::Address(IpAddr::V4(*address)))
+            };
+            let is_wanted = addresses.iter().any(is_it) && one.header.prefix_len == 32;
+            if one.header.family == AddressFamily::Inet && !is_wanted {
                 let deleted = self.handle.address().del(one).execute().await;
-                deleted.map_err(|error| {
-                    netlink_error("remove other addresses beside", &address.to_string(), error)
-                })?;
+                deleted.map_err(failed("remove other addresses beside"))?;
             }
         }
         Ok(())

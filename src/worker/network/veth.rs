@@ -14,6 +14,7 @@ use rtnetlink::packet_route::link::{InfoData, InfoVeth};
 use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVeth};
 use sha2::{Digest, Sha256};
 use std::fs::File;
+use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -34,6 +35,8 @@ pub struct Veth {
     pub group: u32,
     /// Whether host ports are forwarded to the pod.
     pub has_ports: bool,
+    /// More addresses of the pod's end, which never appear on the link.
+    pub fixed: Vec<Ipv4Addr>,
 }
 
 /// Name of the host's end: 12 bytes of the 15 that Linux allows.
@@ -184,7 +187,8 @@ impl Veth {
             };
             // The pod sends everything through the gateway, whose MAC address is set here because hosts may be
             // configured not to answer ARP on one link for an address of another.
-            netlink.set_only_address(index, self.address.v4, 32).await?;
+            let addresses = [&[self.address.v4], self.fixed.as_slice()].concat();
+            netlink.set_only_addresses(index, &addresses).await?;
             netlink.set_mtu(POD_LINK, self.mtu).await?;
             netlink.set_up(POD_LINK).await?;
             // The kernel refuses IPv6 addresses and routes after a pod's own sysctl has turned IPv6 off.

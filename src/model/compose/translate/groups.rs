@@ -1,4 +1,4 @@
-//! Which services share a pod, and what each pod waits for.
+//! Whose network each service uses, and what its pods wait for.
 
 use super::container::HealthCheck;
 use super::setting::Setting;
@@ -8,24 +8,34 @@ use coracle_records::compose::{Condition, Dependency, SERVICE};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// A service, and those that join its network with `network_mode: service:NAME`.
+/// A service as a Deployment.
 pub struct Group<'a> {
-    /// The Deployment's name.
+    /// The name of the Deployment and of its container.
     pub name: String,
-    /// The service that owns the network.
+    pub service: Setting<'a>,
+    /// The service that `network_mode: service:NAME` leads to, or else itself.
     pub owner: Setting<'a>,
-    /// In the order of starting, the owner first.
-    pub services: Vec<Setting<'a>>,
+    /// The owner, and the services that use its network.
+    pub network_users: Vec<Setting<'a>>,
     pub replicas: i32,
-    /// Includes dependencies inside the group.
     pub dependencies: Vec<Dependency>,
     /// The other groups whose new pods restart this one.
     pub restarts_with: BTreeSet<String>,
 }
 
 impl Group<'_> {
-    pub fn has(&self, name: &str) -> bool {
-        self.services.iter().any(|service| service.key() == name)
+    pub fn owns_network(&self) -> bool {
+        self.service.key() == self.owner.key()
+    }
+
+    /// The Deployment whose network namespace its pods enter.
+    pub fn joined(&self) -> Option<String> {
+        (!self.owns_network() && !self.uses_host_network()).then(|| object_name(self.owner.key()))
+    }
+
+    /// Whether its Service and its ports also stand for the service `name`.
+    pub fn answers_for(&self, name: &str) -> bool {
+        self.owns_network() && self.network_users.iter().any(|user| user.key() == name)
     }
 
     pub fn uses_host_network(&self) -> bool {
@@ -41,29 +51,29 @@ impl Group<'_> {
         object.set(["metadata", "labels", SERVICE], self.name.as_str());
         object
     }
-
-    pub fn outside_dependencies(&self) -> impl Iterator<Item = &Dependency> {
-        self.dependencies
-            .iter()
-            .filter(|dependency| dependency.deployment != self.name)
-    }
 }
 
+/// Each comes after its dependencies.
 pub fn of<'a>(services: &[Setting<'a>]) -> Vec<Group<'a>> {
     let owners: Vec<_> = services
         .iter()
         .map(|service| network_owner(service, services))
         .collect();
     let mut groups = Vec::new();
-    for owner in services {
-        let members = services
-            .iter()
-            .zip(&owners)
-            .filter(|(_, its_owner)| its_owner.key() == owner.key());
-        let members: Vec<_> = members.map(|(member, _)| member.clone()).collect();
-        if !members.is_empty() {
-            groups.push(group(owner, members));
-        }
+    for (service, &owner) in services.iter().zip(&owners) {
+        let others = services.iter().zip(&owners).filter(|(other, its_owner)| {
+            its_owner.key() == owner.key() && other.key() != owner.key()
+        });
+        let users = [owner].into_iter().chain(others.map(|(other, _)| other));
+        groups.push(Group {
+            name: object_name(service.key()),
+            service: service.clone(),
+            owner: owner.clone(),
+            network_users: users.cloned().collect(),
+            replicas: replicas(service),
+            dependencies: Vec::new(),
+            restarts_with: BTreeSet::new(),
+        });
     }
 
     let lists: Vec<_> = groups
@@ -73,8 +83,36 @@ pub fn of<'a>(services: &[Setting<'a>]) -> Vec<Group<'a>> {
     for (group, (dependencies, restarts_with)) in groups.iter_mut().zip(lists) {
         group.dependencies = dependencies;
         group.restarts_with = restarts_with;
+        follow_owner(group);
     }
     in_starting_order(groups)
+}
+
+/// The owner's next pod has another network namespace, whatever `depends_on` says.
+fn follow_owner(group: &mut Group) {
+    let Some(owner) = group.joined() else {
+        return;
+    };
+    if group.replicas > 0 && replicas(&group.owner) != 1 {
+        group.service.get("network_mode").refuse(format!(
+            "{} must have one replica; or leave this service out with --without",
+            group.owner.key()
+        ));
+    }
+
+    if !group
+        .dependencies
+        .iter()
+        .any(|needed| needed.deployment == owner)
+    {
+        group.dependencies.push(Dependency {
+            deployment: owner.clone(),
+            container: owner.clone(),
+            condition: Condition::Started,
+            is_optional: false,
+        });
+    }
+    group.restarts_with.insert(owner);
 }
 
 /// The service that `service:NAME` or `container:NAME` refers to.
@@ -109,40 +147,6 @@ fn network_owner<'s, 'a>(service: &'s Setting<'a>, services: &'s [Setting<'a>]) 
     service
 }
 
-fn group<'a>(owner: &Setting<'a>, mut waiting: Vec<Setting<'a>>) -> Group<'a> {
-    let count = replicas(owner);
-    if waiting.len() > 1
-        && waiting
-            .iter()
-            .any(|member| replicas(member) != count.min(1))
-    {
-        owner.refuse("services that share a network must each have one replica; leave out the others with --without");
-    }
-
-    waiting.sort_by_key(|member| member.key() != owner.key());
-    let mut services = Vec::new();
-    while !waiting.is_empty() {
-        let can_start = |member: &Setting| {
-            let needed = member.get("depends_on");
-            !waiting
-                .iter()
-                .any(|other| needed.value.get(other.key()).is_some())
-        };
-        // The loader has refused cycles.
-        let next = waiting.iter().position(can_start).unwrap_or_default();
-        services.push(waiting.remove(next));
-    }
-
-    Group {
-        name: object_name(owner.key()),
-        owner: owner.clone(),
-        services,
-        replicas: count,
-        dependencies: Vec::new(),
-        restarts_with: BTreeSet::new(),
-    }
-}
-
 fn replicas(service: &Setting) -> i32 {
     let count = service
         .get("scale")
@@ -152,16 +156,12 @@ fn replicas(service: &Setting) -> i32 {
 
 fn dependencies(group: &Group, groups: &[Group]) -> Vec<Dependency> {
     let mut list = Vec::new();
-    for entry in group
-        .services
-        .iter()
-        .flat_map(|service| service.get("depends_on").children())
-    {
+    for entry in group.service.get("depends_on").children() {
         let name = entry.key();
         let is_optional = entry.get("required").is_false();
         let Some(other) = groups
             .iter()
-            .find(|other| other.has(name) && other.replicas > 0)
+            .find(|other| other.service.key() == name && other.replicas > 0)
         else {
             if !is_optional && group.replicas > 0 {
                 entry.warn(format!(
@@ -177,27 +177,15 @@ fn dependencies(group: &Group, groups: &[Group]) -> Vec<Dependency> {
             _ => Condition::Started,
         };
         let check = HealthCheck::of(&entry.definition("services", name));
-        if is_optional && condition == Condition::Healthy && matches!(check, HealthCheck::Disabled)
-        {
+        if condition == Condition::Healthy && matches!(check, HealthCheck::Disabled) {
+            if !is_optional {
+                entry.refuse(format!(
+                    "the health check of {name} is disabled; use service_started"
+                ));
+            }
             condition = Condition::Started;
         }
         let is_optional = is_optional && condition != Condition::Started;
-
-        let shares_pod = other.name == group.name;
-        match (condition, check) {
-            _ if is_optional && shares_pod => entry.refuse(format!(
-                "services that share a network cannot stop waiting when {name} fails; remove `required: false`, or use service_started"
-            )),
-            (Condition::Healthy, HealthCheck::Disabled) => entry.refuse(format!("the health check of {name} is disabled; use service_started")),
-            (Condition::Healthy, HealthCheck::OfImage) if shares_pod => entry.refuse(format!(
-                "services that share a network can wait only for a health check of the file; \
-                 copy the image's command to `healthcheck.test` of {name}"
-            )),
-            (Condition::Completed, _) if shares_pod => entry.refuse(format!(
-                "a service cannot wait for the end of one that shares its network; give {name} its own network"
-            )),
-            _ => {}
-        }
 
         list.push(Dependency {
             deployment: other.name.clone(),
@@ -210,36 +198,37 @@ fn dependencies(group: &Group, groups: &[Group]) -> Vec<Dependency> {
 }
 
 fn restarts_with(group: &Group, groups: &[Group]) -> BTreeSet<String> {
-    let services = group.services.iter();
-    services
-        .flat_map(|service| service.get("depends_on").children())
+    let entries = group.service.get("depends_on").children().into_iter();
+    entries
         // The loader also sets `restart` for links and shared namespaces.
         .filter(|entry| entry.value.field("restart") == true)
-        .filter_map(|entry| groups.iter().find(|other| other.has(entry.key())))
-        .filter(|other| other.name != group.name)
+        .filter_map(|entry| {
+            groups
+                .iter()
+                .find(|other| other.service.key() == entry.key())
+        })
         .map(|other| other.name.clone())
         .collect()
 }
 
-/// A pod waits for the dependencies of all its services, which can close a cycle that the file lacks.
+/// The loader has refused cycles, but `network_mode: container:NAME` can close one.
 fn in_starting_order(mut waiting: Vec<Group>) -> Vec<Group> {
     let mut started = BTreeSet::new();
     let mut ordered = Vec::new();
     while let Some(next) = waiting.iter().position(|group| {
-        group
-            .outside_dependencies()
-            .all(|needed| started.contains(&needed.deployment))
+        let mut needed = group.dependencies.iter();
+        needed.all(|needed| started.contains(&needed.deployment))
     }) {
         let group = waiting.remove(next);
         started.insert(group.name.clone());
         ordered.push(group);
     }
 
-    for group in waiting.iter().filter(|group| group.services.len() > 1) {
-        group.owner.refuse(
-            "the services that share this network start together, but one of them waits for a \
-             service that waits for another of them; remove one `depends_on`",
-        );
+    for group in waiting.iter().filter(|group| group.joined().is_some()) {
+        group.service.get("network_mode").refuse(format!(
+            "{} cannot start first, because the services wait for each other; remove one `depends_on`",
+            group.owner.key()
+        ));
     }
     ordered.extend(waiting);
     ordered

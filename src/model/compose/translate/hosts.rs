@@ -2,7 +2,6 @@
 
 use super::add_all;
 use super::groups::Group;
-use super::setting::Setting;
 use crate::names::object_name;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::names::{check_label, check_subdomain};
@@ -13,11 +12,15 @@ use std::net::IpAddr;
 pub fn set(group: &Group, spec: &mut Value, options: &mut PodOptions) {
     set_hostname(group, spec, options);
     options.domain_name = own_name(group, "domainname").map(str::to_owned);
+    // It gets the owner's file.
+    if group.joined().is_some() {
+        return;
+    }
 
     // Server-side apply allows each address only once.
     let mut names_by_address = json!({});
     for entry in group
-        .services
+        .network_users
         .iter()
         .flat_map(|service| service.get("extra_hosts").children())
     {
@@ -61,9 +64,9 @@ fn set_hostname(group: &Group, spec: &mut Value, options: &mut PodOptions) {
     }
 
     match hostname.unwrap_or_default().to_lowercase().as_str() {
-        "" if group.replicas > 1 => {}
+        "" if group.replicas > 1 && group.owns_network() => {}
         // Programs such as RabbitMQ name their data after the host, so it must outlast the pod.
-        "" => spec.set("hostname", group.name.as_str()),
+        "" => spec.set("hostname", object_name(group.owner.key())),
         name if check_label(name).is_ok() => spec.set("hostname", name),
         name if check_subdomain(name).is_ok() => spec.set("hostnameOverride", name),
         name => {
@@ -73,25 +76,22 @@ fn set_hostname(group: &Group, spec: &mut Value, options: &mut PodOptions) {
     }
 }
 
-/// The value of `key` that all services of the group get.
+/// The value of `key` that all users of a network get.
 fn own_name<'a>(group: &Group<'a>, key: &str) -> Option<&'a str> {
-    let name = group.owner.get(key);
-    for other in group.services.iter().map(|service| service.get(key)) {
-        if other.is_set() && other.text() != name.text() {
-            other.refuse(format!(
-                "the service has the names of {}, whose network it uses; set this key there",
-                group.owner.key()
-            ));
-        }
+    let (name, own) = (group.owner.get(key), group.service.get(key));
+    if own.is_set() && own.text() != name.text() {
+        own.refuse(format!(
+            "the service has the names of {}, whose network it uses; set this key there",
+            group.owner.key()
+        ));
     }
 
     let text = name.text();
-    let has_names_of_host = |service: &Setting| service.get("uts").text() == "host";
     if text.len() > HOSTNAME_BYTES_MAX || !text.chars().all(|letter| letter.is_ascii_graphic()) {
         name.refuse(format!(
             "may have at most {HOSTNAME_BYTES_MAX} ASCII characters, and no spaces"
         ));
-    } else if name.is_set() && group.services.iter().any(has_names_of_host) {
+    } else if name.is_set() && group.service.get("uts").text() == "host" {
         name.refuse("cannot be combined with `uts: host`; remove one");
     }
     name.is_set().then_some(text)

@@ -96,7 +96,8 @@ pub const TABLE: &[(&str, &[Row])] = &[
     ("services.*.networks.*", &[
         (Done, "aliases", ""),
         (Harmless, "priority gw_priority", "a pod has one interface"),
-        (Refused, "ipv4_address ipv6_address link_local_ips", "remove the address, and use the service's name"),
+        (Done, "ipv4_address", "it holds [inside the project](#fixed-addresses)"),
+        (Refused, "ipv6_address link_local_ips", "remove the address, and use the service's name"),
         (Refused, "mac_address interface_name driver_opts", "remove it, or use `network_mode: host`"),
     ]),
     ("services.*.volumes", &[
@@ -166,8 +167,11 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Harmless, "attachable labels", ""),
     ]),
     ("networks.*.ipam", &[
+        (Done, "config", "one IPv4 subnet"),
         (Harmless, "driver options", ""),
-        (Refused, "config", "pods get their addresses from the cluster's range, so remove it, and correct settings that name the subnet"),
+    ]),
+    ("networks.*.ipam.config", &[
+        (Done, "subnet gateway ip_range aux_addresses", ""),
     ]),
     ("secrets.* configs.*", &[
         (Done, "file environment content", ""),

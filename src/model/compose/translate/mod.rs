@@ -1,6 +1,6 @@
 //! Turns a loaded project into ordinary objects.
 //!
-//! A project is one Namespace and one claim. Each [`Group`] of services is a Deployment with its
+//! A project is one Namespace and one claim. Each service is a Deployment with its
 //! Secrets, Services and NetworkPolicy. Every step continues after a refusal, so that the user
 //! sees all of them at once. Equal input gives equal objects.
 
@@ -22,6 +22,7 @@ mod ports;
 mod resolver;
 mod security;
 mod setting;
+mod subnets;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -85,6 +86,7 @@ struct Context<'a> {
     files: &'a dyn Files,
     groups: &'a [Group<'a>],
     mounts: &'a [Mount<'a>],
+    addresses: subnets::Addresses,
     pinned_by: Option<String>,
     node: Option<String>,
     /// The size of all files read so far.
@@ -127,6 +129,7 @@ pub fn translate(
         files,
         groups: &groups,
         mounts: &mounts,
+        addresses: subnets::assign(&root, &groups),
         pinned_by,
         node: options.node.clone().or(default_node),
         file_bytes: Cell::new(0),
@@ -139,9 +142,7 @@ pub fn translate(
         objects.extend(networks::objects(&context, group, ports));
         objects.extend(ports::services(group, ports));
         objects.extend(pod::objects(&context, group, ports));
-        for service in &group.services {
-            deployments.insert(service.key().to_owned(), group.name.clone());
-        }
+        deployments.insert(group.service.key().to_owned(), group.name.clone());
     }
     // Names must resolve, and policies hold, before the first pod starts.
     objects.sort_by_key(|object| object.field("kind") == "Deployment");

@@ -3,12 +3,12 @@
 use super::groups::Group;
 use super::ports::Port;
 use super::setting::Setting;
-use super::{Context, add, keys};
+use super::{Context, add, keys, security};
 use crate::names::object_name;
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::annotations::ingress;
 use coracle_records::compose::{ALIASES, PROJECT, PodOptions};
-use coracle_records::compose_network::{Membership, Memberships, NETWORKS};
+use coracle_records::compose_network::{Membership, Memberships, NETWORKS, SharedNetwork};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -24,6 +24,8 @@ const BRIDGE_OPTIONS: [(&str, &str); 5] = [
 ];
 
 struct Network {
+    /// In the file.
+    key: String,
     /// The label of the pods in the network.
     label: String,
     /// Other projects can join it.
@@ -35,6 +37,7 @@ struct Network {
 impl Network {
     fn named(name: &str) -> Network {
         Network {
+            key: String::new(),
             label: format!("compose-network/{}", object_name(name)),
             is_shared: false,
             is_internal: false,
@@ -60,6 +63,7 @@ impl Network {
         let name = definition.get("name").text();
         let default_name = format!("{}_{}", definition.project().name, definition.key());
         Network {
+            key: definition.key().to_owned(),
             is_shared: external.is_set() || name != default_name,
             is_internal: definition.get("internal").is_set(),
             has_ipv6: definition.get("enable_ipv6").is_set(),
@@ -94,16 +98,23 @@ fn check_driver_option(option: &Setting) {
     }
 }
 
-pub fn set_options(group: &Group, options: &mut PodOptions) {
+pub fn set_options(context: &Context, group: &Group, options: &mut PodOptions) {
+    if let Some(owner) = group.joined() {
+        let shares_ipc = security::shares_ipc(group);
+        options.shared_network = Some(SharedNetwork { owner, shares_ipc });
+        return;
+    }
+
+    options.subnet_addresses = context.addresses.of_service(&group.name).collect();
     options.has_no_network = group.owner.get("network_mode").text() == "none";
     options.needs_ipv6 = networks(group).iter().any(|network| network.has_ipv6);
 }
 
 fn networks(group: &Group) -> Vec<Network> {
-    let mode = group.owner.get("network_mode");
+    let mode = group.service.get("network_mode");
     match mode.text() {
         // An unset variable in `network_mode` leaves the model without either key.
-        "" if !group.owner.get("networks").is_set() => {
+        "" if !group.service.get("networks").is_set() => {
             let default = mode.definition("networks", "default");
             if default.is_set() {
                 vec![Network::defined_by(&default)]
@@ -112,7 +123,7 @@ fn networks(group: &Group) -> Vec<Network> {
             }
         }
         "" => {
-            let entries = group.owner.get("networks").children();
+            let entries = group.service.get("networks").children();
             entries
                 .iter()
                 .map(|entry| Network::defined_by(&entry.definition("networks", entry.key())))
@@ -120,7 +131,7 @@ fn networks(group: &Group) -> Vec<Network> {
         }
         "bridge" | "default" => vec![Network::named("bridge")],
         "host" | "none" => Vec::new(),
-        // A missing service is already refused.
+        // The owner has the networks. A missing one is already refused.
         other if other.contains(':') => Vec::new(),
         other => {
             mode.refuse(format!("list {other} under `networks` instead"));
@@ -143,15 +154,16 @@ pub fn labels(group: &Group) -> Vec<String> {
 
 /// The group's headless Service and its NetworkPolicy.
 pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
-    for labels in group.services.iter().map(|service| service.get("labels")) {
-        let is_for_proxy = |label: &Setting| {
-            label.key().starts_with("traefik.") || label.key().starts_with("caddy")
-        };
-        if labels.children().iter().any(is_for_proxy) {
-            labels.warn(
-                "no proxy reads these labels, so they route and protect nothing; write an Ingress",
-            );
-        }
+    let labels = group.service.get("labels");
+    let is_for_proxy =
+        |label: &Setting| label.key().starts_with("traefik.") || label.key().starts_with("caddy");
+    if labels.children().iter().any(is_for_proxy) {
+        labels.warn(
+            "no proxy reads these labels, so they route and protect nothing; write an Ingress",
+        );
+    }
+    if !group.owns_network() {
+        return Vec::new();
     }
 
     let mut service = group.object("v1", "Service", &group.name);
@@ -198,7 +210,7 @@ fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
         });
     };
 
-    for service in &group.services {
+    for service in &group.network_users {
         insert(service, service.key(), Scope::AllNetworks);
         let container_name = service.get("container_name");
         if !container_name.is_set() {
@@ -216,13 +228,13 @@ fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
         }
     }
 
-    for client in groups.iter().flat_map(|other| &other.services) {
+    for client in groups.iter().map(|other| &other.service) {
         for link in client.get("links").children() {
             let (target, alias) = link
                 .text()
                 .split_once(':')
                 .unwrap_or((link.text(), link.text()));
-            if group.has(target) {
+            if group.answers_for(target) {
                 insert(&link, alias, Scope::Link);
             }
         }
@@ -235,13 +247,17 @@ fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
 /// What the DNS server needs to answer each service by its own networks.
 fn memberships(context: &Context, group: &Group) -> Memberships {
     let mut memberships = Memberships::default();
-    for client in &group.services {
+    for client in &group.network_users {
         for link in client.get("links").children() {
             let (target, alias) = link
                 .text()
                 .split_once(':')
                 .unwrap_or((link.text(), link.text()));
-            if let Some(other) = context.groups.iter().find(|other| other.has(target)) {
+            if let Some(other) = context
+                .groups
+                .iter()
+                .find(|other| other.answers_for(target))
+            {
                 memberships
                     .links
                     .insert(alias.to_lowercase(), other.name.clone());
@@ -267,6 +283,7 @@ fn memberships(context: &Context, group: &Group) -> Memberships {
                 .map(|name| name.text.clone())
                 .chain([group.name.clone()])
                 .collect(),
+            address: context.addresses.fixed(&group.name, &network.key),
         };
         memberships.networks.insert(network.label, membership);
     }
@@ -281,7 +298,11 @@ fn aliases(context: &Context, group: &Group) -> Vec<String> {
             .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
         {
             origin.warn(format!("{text:?} is no DNS name, and does not resolve"));
-        } else if !context.groups.iter().any(|other| other.name == text) {
+        } else if !context
+            .groups
+            .iter()
+            .any(|other| other.owns_network() && other.name == text)
+        {
             aliases.insert(text);
         }
     }

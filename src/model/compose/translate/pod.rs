@@ -9,7 +9,7 @@ use super::setting::Setting;
 use super::{Context, add, hosts, networks, resolver, security, volumes};
 use crate::names;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use coracle_object::json_fields::{Fields, FieldsMut};
+use coracle_object::json_fields::FieldsMut;
 use coracle_records::compose::{
     CLAIM, Condition, GATE, POD_OPTIONS, PROJECT, PodOptions, RUNS_COMPOSE, Restart,
 };
@@ -26,8 +26,6 @@ pub const CHECKSUM: &str = "coracle.dev/compose-checksum";
 pub const ARCHITECTURE: &str = "kubernetes.io/arch";
 /// Docker's default.
 const GRACE_SECONDS: i32 = 10;
-/// Docker's default `start_interval`.
-const STARTUP_PERIOD_SECONDS: i32 = 5;
 
 pub struct Pod<'a> {
     group: &'a Group<'a>,
@@ -62,29 +60,6 @@ impl Pod<'_> {
         );
         name
     }
-
-    /// A container that others of the pod wait for is a sidecar, because those start in order.
-    fn add_container(&mut self, name: &str, mut container: Value) {
-        let group = self.group;
-        let awaited = group
-            .dependencies
-            .iter()
-            .filter(|dependency| dependency.container == name);
-        let conditions: Vec<Condition> = awaited.map(|dependency| dependency.condition).collect();
-        if conditions.is_empty() {
-            return add(self.spec.field_mut("containers"), container);
-        }
-
-        if conditions.contains(&Condition::Healthy) {
-            let mut probe = container.field("readinessProbe").clone();
-            probe.set("periodSeconds", STARTUP_PERIOD_SECONDS);
-            // A health check never kills.
-            probe.set("failureThreshold", i32::MAX);
-            container.set("startupProbe", probe);
-        }
-        container.set("restartPolicy", "Always");
-        add(self.spec.field_mut("initContainers"), container);
-    }
 }
 
 pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
@@ -94,29 +69,23 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
         secrets: BTreeMap::new(),
     };
     let mut options = PodOptions {
-        depends_on: group.outside_dependencies().cloned().collect(),
+        depends_on: group.dependencies.clone(),
         pinned_by: context.pinned_by.clone(),
         ..PodOptions::default()
     };
-    networks::set_options(group, &mut options);
+    networks::set_options(context, group, &mut options);
     hosts::set(group, &mut pod.spec, &mut options);
     resolver::set(group, &mut pod.spec, &mut options);
 
-    for service in &group.services {
-        let mut container = Container::new(service, &mut pod);
-        for mount in context
-            .mounts
-            .iter()
-            .filter(|mount| mount.service == service.key())
-        {
-            volumes::attach(context, mount, &mut pod, &mut container);
-        }
-        if container.name == group.name {
-            ports::set_host_ports(context, group, ports, &mut container.spec);
-        }
-        pod.add_container(&container.name, container.spec);
-        options.containers.insert(container.name, container.options);
+    let service = &group.service;
+    let mut container = Container::new(service, &mut pod);
+    let mounts = context.mounts.iter();
+    for mount in mounts.filter(|mount| mount.service == service.key()) {
+        volumes::attach(context, mount, &mut pod, &mut container);
     }
+    ports::set_host_ports(context, group, ports, &mut container.spec);
+    add(pod.spec.field_mut("containers"), container.spec);
+    options.containers.insert(container.name, container.options);
 
     let mut labels = group.selector();
     labels.set(PROJECT, context.project.name.as_str());
@@ -144,16 +113,9 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
         let names: Vec<&str> = group.restarts_with.iter().map(String::as_str).collect();
         deployment.set(["metadata", "annotations", RESTARTS_WITH], names.join(","));
     }
-    let interval = |service: &Setting| {
-        let seconds = service.get("healthcheck").get("start_interval").seconds()?;
-        Some((names::object_name(service.key()), seconds))
-    };
-    let intervals: BTreeMap<String, i32> = group.services.iter().filter_map(interval).collect();
-    if !intervals.is_empty() {
-        deployment.set(
-            ["metadata", "annotations", START_INTERVALS],
-            json!(intervals).to_string(),
-        );
+    if let Some(seconds) = service.get("healthcheck").get("start_interval").seconds() {
+        let intervals = json!({&group.name: seconds}).to_string();
+        deployment.set(["metadata", "annotations", START_INTERVALS], intervals);
     }
     pod.secrets.into_values().chain([deployment]).collect()
 }
@@ -181,7 +143,7 @@ fn role(
     let mut awaited = context.groups.iter().flat_map(|other| &other.dependencies);
     let is_awaited =
         awaited.any(|one| one.deployment == group.name && one.condition == Condition::Completed);
-    let has_profile = |service: &Setting| service.get("profiles").is_set();
+    let has_profile = group.service.get("profiles").is_set();
 
     if options
         .containers
@@ -192,24 +154,20 @@ fn role(
     } else if !is_awaited && !ports.is_empty() {
         Some(SERVER)
     } else {
-        (is_awaited || group.services.iter().all(has_profile)).then_some(ONE_SHOT)
+        (is_awaited || has_profile).then_some(ONE_SHOT)
     }
 }
 
 /// The pod's spec without containers.
 fn spec(context: &Context, group: &Group) -> Value {
-    let grace_periods = group.services.iter().map(|service| {
-        service
-            .get("stop_grace_period")
-            .seconds()
-            .unwrap_or(GRACE_SECONDS)
-    });
+    let service = &group.service;
+    let grace_seconds = service.get("stop_grace_period").seconds();
     let mut spec = json!({
         "os": {"name": "linux"},
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         // With 0 the API would remove a pod at once, and its successor could start beside it.
-        "terminationGracePeriodSeconds": grace_periods.fold(1, i32::max),
+        "terminationGracePeriodSeconds": grace_seconds.unwrap_or(GRACE_SECONDS).max(1),
         "schedulingGates": [{"name": GATE}],
         "nodeSelector": {RUNS_COMPOSE: "true"},
         // Even without a mount, the claim keeps the pod on the project's board.
@@ -230,11 +188,9 @@ fn spec(context: &Context, group: &Group) -> Value {
             json!([{"matchFields": [name]}]),
         );
     }
-    for service in &group.services {
-        check_runtime(service);
-        check_placement(service, group.replicas);
-        set_platform(&service.get("platform"), &mut spec);
-    }
+    check_runtime(service);
+    check_placement(service, group.replicas);
+    set_platform(&service.get("platform"), &mut spec);
 
     security::set_namespaces(group, &mut spec);
     security::set_sysctls(group, &mut spec);
@@ -281,9 +237,5 @@ fn set_platform(platform: &Setting, spec: &mut Value) {
         _ => return platform.refuse("nodes run only images for Linux; use such an image"),
     };
 
-    let selected = spec.field(["nodeSelector", ARCHITECTURE]).as_str();
-    if selected.is_some_and(|other| other != architecture) {
-        platform.refuse("a service that shares the network names another platform; remove one");
-    }
     spec.set(["nodeSelector", ARCHITECTURE], architecture);
 }

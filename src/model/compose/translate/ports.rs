@@ -49,8 +49,11 @@ impl Port {
 /// The ports of each group.
 pub fn of(groups: &[Group]) -> Vec<Vec<Port>> {
     let mut taken: Vec<(Port, &str)> = Vec::new();
-    for group in groups.iter().filter(|group| group.replicas > 0) {
-        for service in &group.services {
+    for group in groups
+        .iter()
+        .filter(|group| group.replicas > 0 && group.owns_network())
+    {
+        for service in &group.network_users {
             let list = service.get("ports");
             if list.is_set() && matches!(group.owner.get("network_mode").text(), "host" | "none") {
                 list.warn("has no effect with this `network_mode`, as under Docker");
@@ -97,7 +100,7 @@ pub fn of(groups: &[Group]) -> Vec<Vec<Port>> {
     let ports_of = |group: &Group| {
         let own = taken
             .iter()
-            .filter(|(_, owner)| *owner == group.owner.key());
+            .filter(|(_, owner)| *owner == group.service.key());
         own.map(|(port, _)| port.clone()).collect()
     };
     groups.iter().map(ports_of).collect()

@@ -12,9 +12,14 @@ use std::net::IpAddr;
 const LISTED_SERVERS_MAX: usize = 3;
 
 pub fn set(group: &Group, spec: &mut Value, options: &mut PodOptions) {
+    // It gets the owner's file.
+    if group.joined().is_some() {
+        return;
+    }
+
     let entries = |key: &'static str| {
         group
-            .services
+            .network_users
             .iter()
             .flat_map(move |service| service.get(key).children())
             .filter(Setting::is_set)

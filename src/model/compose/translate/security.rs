@@ -7,7 +7,6 @@ use super::setting::Setting;
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::sysctls::Namespace;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 pub fn set_context(service: &Setting, container: &mut Container) {
     let mut context = Value::Null;
@@ -88,72 +87,61 @@ fn set_option(service: &Setting, option: &Setting, context: &mut Value) {
     }
 }
 
-/// Sets what Docker has for each container, and Kubernetes only for a whole pod.
 pub fn set_namespaces(group: &Group, spec: &mut Value) {
-    for service in &group.services {
-        for key in ["pid", "ipc", "uts", "cgroup", "userns_mode"] {
-            let mode = service.get(key);
-            match (key, mode.text()) {
-                (_, "" | "private")
-                | ("pid" | "ipc" | "userns_mode", "host")
-                | ("ipc", "shareable") => {}
-                ("uts", "host") if group.uses_host_network() => {}
-                ("ipc", other) if referenced(other, &group.services).is_some() => {}
-                ("uts" | "ipc", other) if other != "none" => {
-                    mode.refuse(format!("also needs `network_mode: {other}`"));
-                }
-                (_, other) => mode.refuse(format!(
-                    "a pod cannot have the mode {other:?}; remove the key"
-                )),
+    let service = &group.service;
+    for key in ["pid", "ipc", "uts", "cgroup", "userns_mode"] {
+        let mode = service.get(key);
+        match (key, mode.text()) {
+            ("pid", "host") => spec.set("hostPID", true),
+            ("ipc", "host") => spec.set("hostIPC", true),
+            (_, "" | "private") | ("userns_mode", "host") | ("ipc", "shareable") => {}
+            ("uts", "host") if group.uses_host_network() => {}
+            ("ipc", other) if referenced(other, &group.network_users).is_some() => {
+                check_shared_ipc(group, &mode);
             }
+            ("uts" | "ipc", other) if other != "none" => {
+                mode.refuse(format!("also needs `network_mode: {other}`"));
+            }
+            (_, other) => mode.refuse(format!(
+                "a pod cannot have the mode {other:?}; remove the key"
+            )),
         }
     }
-
-    let all_have = |key: &str, value: Value| {
-        let (with, without): (Vec<_>, Vec<_>) = group
-            .services
-            .iter()
-            .partition(|service| *service.get(key).value == value);
-        if let (Some(service), Some(other)) = (with.first(), without.first()) {
-            service.get(key).refuse(format!(
-                "would also apply to {}, which shares the network; set it for both or neither",
-                other.key()
-            ));
-        }
-        without.is_empty()
-    };
-    if all_have("ipc", json!("host")) {
-        spec.set("hostIPC", true);
-    }
-    if all_have("pid", json!("host")) {
-        spec.set("hostPID", true);
-    } else if all_have("init", json!(true)) {
+    if service.get("init").is_set() && service.get("pid").text() != "host" {
         spec.set("shareProcessNamespace", true);
     }
 }
 
+fn check_shared_ipc(group: &Group, mode: &Setting) {
+    let is_on_host = |service: &Setting| service.get("ipc").text() == "host";
+    if group.uses_host_network() || group.network_users.iter().any(is_on_host) {
+        mode.refuse(
+            "cannot be shared beside the host's namespaces; give both services `ipc: host`",
+        );
+    }
+}
+
+/// Users of one network that share an IPC namespace all get the owner's.
+pub fn shares_ipc(group: &Group) -> bool {
+    let users = &group.network_users;
+    users.iter().any(|user| {
+        referenced(user.get("ipc").text(), users)
+            .is_some_and(|other| [user.key(), other.key()].contains(&group.service.key()))
+    })
+}
+
 pub fn set_sysctls(group: &Group, spec: &mut Value) {
     let mut entries = Vec::new();
-    let mut values = BTreeMap::new();
-    for sysctl in group
-        .services
-        .iter()
-        .flat_map(|service| service.get("sysctls").children())
-    {
+    for sysctl in group.service.get("sysctls").children() {
         let (name, value) = (sysctl.key(), sysctl.text());
         let is_of_pod = match Namespace::of(name) {
             Some(Namespace::Network) => !group.uses_host_network(),
-            Some(Namespace::Ipc) => group.owner.get("ipc").text() != "host",
+            Some(Namespace::Ipc) => group.service.get("ipc").text() != "host",
             None => false,
         };
 
         if !is_of_pod {
             sysctl.refuse("would change the whole board; set it there, in /etc/sysctl.d");
-        } else if values
-            .insert(name.to_owned(), value)
-            .is_some_and(|other| other != value)
-        {
-            sysctl.refuse("a service that shares the network sets another value; remove one");
         }
         entries.push(json!({"name": name, "value": value}));
     }

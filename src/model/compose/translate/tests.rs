@@ -3,7 +3,7 @@
 use super::keys::{Support, TABLE};
 use super::*;
 use crate::{LoadOptions, Memory, Metadata};
-use coracle_records::compose::{ALIASES, POD_OPTIONS};
+use coracle_records::compose::{ALIASES, POD_OPTIONS, PodOptions};
 use coracle_records::compose_network::{Memberships, NETWORKS};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -312,19 +312,63 @@ fn only_a_secret_has_the_variables_of_commands() {
     );
 }
 
-#[test]
-fn a_shared_network_is_one_pod_that_starts_in_order() {
-    let text = "healthcheck: {test: 'true'}
-  app: {image: x, network_mode: 'service:web', depends_on: {web: {condition: service_healthy}}}";
-    let translation = attempt(text).unwrap();
-    assert_eq!(translation.deployments["app"], "web");
+fn pod_options(translation: &Translation, name: &str) -> PodOptions {
+    let mut objects = translation.objects.iter();
+    let found =
+        objects.find(|object| object["kind"] == "Deployment" && object["metadata"]["name"] == name);
+    crate::plan::template_options(&found.unwrap()["spec"]["template"])
+}
 
-    let view = view(&translation);
-    let sidecar = &view["pod"]["initContainers"][0];
-    assert_eq!(sidecar["name"], "web");
-    assert_eq!(sidecar["startupProbe"]["failureThreshold"], i32::MAX);
-    assert_eq!(view["container"]["name"], "app");
-    assert_eq!(view["podOptions"]["dependsOn"], Value::Null);
+#[test]
+fn a_service_behind_a_vpn_changes_alone() {
+    let with = |keys: &str| {
+        attempt(&format!(
+            "container_name: vpn\n  app: {{image: x, network_mode: 'container:vpn', {keys}}}"
+        ))
+        .unwrap()
+    };
+    let (before, after) = (
+        with("tty: true"),
+        with("environment: {A: b}, pid: host, ipc: 'service:web'"),
+    );
+    let others = |translation: &Translation| {
+        let mut objects = translation.objects.clone();
+        objects.retain(|object| {
+            object["metadata"]["labels"][coracle_records::compose::SERVICE] != "app"
+        });
+        objects
+    };
+    assert_eq!(others(&before), others(&after));
+
+    let options = pod_options(&after, "app");
+    assert_eq!(
+        json!(options.shared_network),
+        json!({"owner": "web", "sharesIpc": true})
+    );
+    assert_eq!(options.depends_on[0].deployment, "web");
+}
+
+#[test]
+fn each_service_of_a_subnet_keeps_its_address() {
+    let with = |others: &str| {
+        attempt(&format!(
+            "networks: {{default: {{ipv4_address: 172.20.0.2}}}}\n  b: {{image: x}}{others}
+networks: {{default: {{ipam: {{config: [{{subnet: 172.20.0.0/16, ip_range: 172.20.5.0/24}}]}}}}}}"
+        ))
+        .unwrap()
+    };
+    let translation = with("");
+    assert_eq!(
+        json!(pod_options(&translation, "web").subnet_addresses),
+        json!([{"address": "172.20.0.2", "prefix": 16, "gateway": "172.20.5.1", "isFixed": true}])
+    );
+
+    let assigned = pod_options(&translation, "b").subnet_addresses;
+    assert_eq!(assigned[0].address.octets()[..3], [172, 20, 5]);
+    assert_eq!(
+        pod_options(&with("\n  a: {image: x}"), "b").subnet_addresses,
+        assigned
+    );
 }
 
 #[test]
@@ -359,13 +403,13 @@ fn refusals_name_the_key_and_the_alternative() {
         ("volumes: [{type: bind, source: ./x, target: /x, bind: {create_host_path: false}}]", "./x does not exist"),
         ("secrets: [s]\nsecrets: {s: {file: missing}}", "there is no file"),
         ("secrets: [s]\nsecrets: {s: {environment: UNSET}}", "UNSET is not set"),
-        ("networks: {default: {ipv4_address: 10.0.0.2}}", "use the service's name"),
+        ("networks: {default: {ipv4_address: 10.0.0.2}}", "needs the network's `ipam.config`"),
         ("\nnetworks: {default: {driver: macvlan}}", "networks.default.driver"),
         ("ports: ['81:80']\n  b: {image: x, ports: ['81:80']}", "already publishes port 81"),
         ("ports: ['127.0.0.1::80']", "needs a number"),
         ("ports: ['81:80']\n  web-ports: {image: x}", "a Service named web-ports"),
-        ("\n  a: {image: x, network_mode: 'service:web', depends_on: [b]}\n  b: {image: x, depends_on: [web]}", "start together"),
-        ("\n  a: {image: x, network_mode: 'service:web', pid: host}", "would also apply to web"),
+        ("container_name: cc, depends_on: [a]\n  a: {image: x, network_mode: 'container:cc'}", "wait for each other"),
+        ("scale: 2\n  a: {image: x, network_mode: 'service:web'}", "web must have one replica"),
         ("sysctls: {vm.swappiness: 1}", "whole board"),
         ("logging: {driver: syslog}", "sends no logs elsewhere"),
         ("cpuset: '0'", "services.web.cpuset"),
@@ -377,7 +421,10 @@ fn refusals_name_the_key_and_the_alternative() {
         ("deploy: {placement: {constraints: [node.hostname == pi]}}", "--node"),
         ("deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}", "all replicas run on"),
         ("\n  b: {image: x, network_mode: 'service:web', hostname: b}", "set this key there"),
-        ("\nnetworks: {default: {ipam: {config: [{subnet: 10.0.0.0/24}]}}}", "networks.default.ipam.config"),
+        ("\nnetworks: {default: {ipam: {config: [{subnet: 'fd00::/64'}]}}}", "range of IPv4 addresses"),
+        ("\n  b: {image: x}\nnetworks: {default: {ipam: {config: [{subnet: 10.0.0.0/30}]}}}", "no address left"),
+        ("networks: {default: {ipv4_address: 10.0.1.2}}\nnetworks: {default: {ipam: {config: [{subnet: 10.0.0.0/24}]}}}", "a host in 10.0.0.0/24"),
+        ("networks: {default: {ipv4_address: 10.0.0.1}}\nnetworks: {default: {ipam: {config: [{subnet: 10.0.0.0/24}]}}}", "the gateway or another"),
         ("\nnetworks: {default: {driver_opts: {com.docker.network.bridge.enable_icc: 'false'}}}", "no bridge of its own"),
         ("\nnetworks: {default: {driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}}}", "before each port"),
         ("\nname: kube-system", "choose another name"),

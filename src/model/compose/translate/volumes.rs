@@ -76,18 +76,10 @@ pub fn attach(context: &Context, mount: &Mount, pod: &mut Pod, container: &mut C
 
 /// Adds [`VOLUMES_FROM`] to the `annotations` of a pod that needs it.
 pub fn annotate_pod(context: &Context, group: &Group, annotations: &mut Value) {
-    let services = context.groups.iter().flat_map(|other| &other.services);
-    let services: Vec<Setting> = services.cloned().collect();
-
-    let mut by_container = BTreeMap::new();
-    for service in &group.services {
-        let directories = inherited_directories(service, &services);
-        if !directories.is_empty() {
-            by_container.insert(names::object_name(service.key()), directories);
-        }
-    }
-    if !by_container.is_empty() {
-        annotations.set(VOLUMES_FROM, json!(by_container).to_string());
+    let services = context.groups.iter().map(|other| other.service.clone());
+    let directories = inherited_directories(&group.service, &Vec::from_iter(services));
+    if !directories.is_empty() {
+        annotations.set(VOLUMES_FROM, json!({&group.name: directories}).to_string());
     }
 }
 

@@ -173,6 +173,15 @@ impl Pods {
         }
     }
 
+    /// Makes the workers of these pods look at their state again.
+    pub fn wake(&self, is_concerned: impl Fn(&Pod) -> bool) {
+        for handle in self.lock().values() {
+            handle
+                .desired
+                .send_if_modified(|desired| is_concerned(&desired.pod));
+        }
+    }
+
     pub fn restart(&self, uid: &str, request: RestartRequest) {
         if let Some(handle) = self.lock().get(uid) {
             handle.desired.send_modify(|desired| {

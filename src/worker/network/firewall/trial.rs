@@ -119,6 +119,7 @@ impl StandIn {
             mtu: MTU_DEFAULT,
             group,
             has_ports: false,
+            fixed: Vec::new(),
         };
         let created = veth.create(netlink, &namespace).await;
         created.map_err(|error| crate::netlink::netlink_error("make link", &link, error))?;

@@ -3,7 +3,7 @@
 //! They get names of their own, so that the service's pods, names and ports stay as they are.
 
 use super::deployed::{annotation, label, name_of};
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use coracle_compose::names::anonymous_directory;
 use coracle_compose::translate::CHECKSUM;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
@@ -98,11 +98,10 @@ impl Settings<'_> {
     fn pod(self, deployment: &Value) -> Result<Value, anyhow::Error> {
         let mut pod = deployment.field(["spec", "template"]).clone();
         let mut options = PodOptions::parse(annotation(&pod, POD_OPTIONS).unwrap_or("{}"))?;
-        ensure!(
-            options.containers.len() == 1,
-            "service {} shares its network with another, so its command cannot run alone: use `coracle compose exec`",
-            self.service
-        );
+        // The service keeps its address while it runs.
+        for own in &mut options.subnet_addresses {
+            own.is_fixed = false;
+        }
 
         // The service may be running, and its volumes without a name are its own.
         let anonymous = format!("{}/", anonymous_directory(self.service));

@@ -6,6 +6,7 @@ use coracle_records::compose::{
     CLAIM, ContainerOptions, HOSTNAME_BYTES_MAX, NAMESERVERS_MAX, POD_OPTIONS, PodOptions, Restart,
     ULIMITS,
 };
+use coracle_records::compose_network::SUBNETS_MAX;
 use serde_json::Value;
 
 /// Each is looked up in the image's /etc/group at every start.
@@ -56,10 +57,31 @@ pub fn validate(pod: &Value) -> Vec<FieldError> {
 }
 
 fn check_network(pod: &Value, options: &PodOptions) -> Result<(), &'static str> {
+    let is_on_host = boolean(pod, "/spec/hostNetwork");
     let needs_own = options.has_no_network || !options.nameservers.is_empty();
     require(
-        !needs_own || !boolean(pod, "/spec/hostNetwork"),
+        !needs_own || !is_on_host,
         "hasNoNetwork and nameservers may not be set together with hostNetwork",
+    )?;
+    let has_subnets = !options.subnet_addresses.is_empty();
+    if let Some(shared) = &options.shared_network {
+        require(
+            !needs_own && !has_subnets && !is_on_host && pod.field(["spec", "hostUsers"]) != false,
+            "a pod with sharedNetwork may have neither network settings nor a user namespace of its own",
+        )?;
+        require(
+            !shared.shares_ipc || !boolean(pod, "/spec/hostIPC"),
+            "sharesIpc may not be set together with hostIPC",
+        )?;
+    }
+    require(
+        !has_subnets || !is_on_host && !options.has_no_network,
+        "subnetAddresses need a network of the pod's own",
+    )?;
+    let mut prefixes = options.subnet_addresses.iter().map(|own| own.prefix);
+    require(
+        prefixes.len() <= SUBNETS_MAX && prefixes.all(|prefix| (1..=32).contains(&prefix)),
+        "subnetAddresses may have 16 entries, each with a prefix from 1 to 32",
     )?;
     require(
         options.nameservers.len() <= NAMESERVERS_MAX,

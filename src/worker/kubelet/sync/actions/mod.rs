@@ -15,6 +15,7 @@ mod logs;
 mod mirror;
 mod resize;
 mod sandbox;
+pub mod shared_network;
 mod sources;
 mod started_images;
 mod stop;

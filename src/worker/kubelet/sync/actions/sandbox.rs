@@ -16,6 +16,9 @@ use coracle_containment::planted;
 use coracle_network::dns::{Asker, resolvers};
 use coracle_runtime::SandboxStatus;
 
+/// After a boot, a service waits for the owner of its network as a matter of course.
+const QUIET_WAITS: u32 = 3;
+
 impl Worker {
     pub(crate) async fn create_sandbox(&mut self) {
         if self
@@ -38,6 +41,9 @@ impl Worker {
                     at_ms: now_ms() + retry_ms(failures),
                     failures,
                 };
+                if self.network_sharing.awaits_owner && failures < QUIET_WAITS {
+                    return;
+                }
                 let message = format!("Failed to create pod sandbox: {message}");
                 self.event(None, Kind::Warning, "FailedCreatePodSandBox", message);
             }
@@ -48,6 +54,7 @@ impl Worker {
     async fn setup_sandbox(&mut self) -> Result<String, String> {
         let ctx = self.ctx.clone();
         let pod = self.pod.clone();
+        let owner = self.network_owner()?;
         runtime_class::choose(&ctx.client, &ctx.dirs, &pod, ctx.default_runtime.as_deref()).await?;
         Box::pin(ctx.resource_claims.prepare(&pod)).await?;
         let host = resolvers::text(&ctx.resolver.file);
@@ -62,7 +69,7 @@ impl Worker {
         }
         let sandbox = ctx
             .runtime
-            .create_sandbox(&spec)
+            .create_sandbox_beside(&spec, owner.as_ref())
             .await
             .map_err(|e| e.to_string())?;
         planted::crash_point(|| "sandbox without an address".to_owned());
@@ -92,11 +99,18 @@ impl Worker {
         if hostname::host_network(&self.pod) {
             *ip = self.ctx.facts.ip.to_string();
         }
+        if self.has_files_of_owner() {
+            return;
+        }
         let host = resolvers::text(&self.ctx.resolver.file);
         let text = resolv_conf(&self.pod, &host, self.ctx.resolver.cluster_dns).text();
         if let Err(error) = self.ctx.runtime.update_resolv_conf(&self.uid, &text) {
             tracing::warn!(pod = %self.name(), %error, "the pod keeps its old resolvers");
         }
+    }
+
+    fn has_files_of_owner(&self) -> bool {
+        pod_options(&self.pod).is_ok_and(|options| options.shared_network.is_some())
     }
 
     async fn attach(&self, sandbox: &SandboxStatus) -> Result<String, String> {
@@ -124,7 +138,7 @@ impl Worker {
             requested.map_err(|e| e.to_string())?;
         }
 
-        if options.has_no_network {
+        if options.has_no_network || options.shared_network.is_some() {
             let ip = self.ctx.network.isolate(&self.uid, sandbox.pid).await;
             return Ok(ip.map_err(|e| e.to_string())?.v4.to_string());
         }
@@ -139,6 +153,12 @@ impl Worker {
             let network = &self.ctx.network;
             let set = network.set_resolvers(&self.uid, sandbox.pid, &options.nameservers);
             set.map_err(|e| e.to_string())?;
+        }
+        if !options.subnet_addresses.is_empty() {
+            let network = &self.ctx.network;
+            let joining =
+                network.join_subnets(&self.uid, self.namespace(), &options.subnet_addresses);
+            Box::pin(joining).await.map_err(|e| e.to_string())?;
         }
         let addresses: Vec<_> = ip.iter().collect();
         let admitted = self.ctx.policies.admit(&self.pod, &addresses).await;
@@ -169,9 +189,19 @@ impl Worker {
     }
 
     async fn write_hosts(&self, ip: &str) -> Result<(), String> {
+        if self.has_files_of_owner() {
+            return Ok(());
+        }
         let host = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
         let facts = &self.ctx.facts;
-        let ips = facts.pod_ips(&self.pod, ip);
+        let mut ips = facts.pod_ips(&self.pod, ip);
+
+        let subnets = pod_options(&self.pod).map_err(|e| e.0)?.subnet_addresses;
+        let fixed: Vec<_> = subnets.iter().filter(|own| own.is_fixed).collect();
+        if !fixed.is_empty() {
+            ips.retain(|other| other != ip);
+            ips.splice(..0, fixed.iter().map(|own| own.address.to_string()));
+        }
         let mut text = hostname::hosts(&self.pod, &ips, &facts.name, &host);
         if let Some(address) = facts.ip.all().next() {
             text += &hostname::node_aliases(&self.pod, &address.to_string())

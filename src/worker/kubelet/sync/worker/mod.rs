@@ -5,6 +5,7 @@ mod back_off_events;
 mod report;
 
 use super::actions::hooks;
+use super::actions::shared_network::NetworkSharing;
 use crate::containers::images::PullResult;
 use crate::inventory::events::{Kind, RecordEvents};
 use crate::inventory::static_pods::mirror::Mirror;
@@ -83,6 +84,7 @@ pub struct Worker {
     probes: Probes,
     pub(super) devices: crate::host::devices::hotplug::DeviceWatch,
     pub(super) disks: crate::host::unplugged_disks::DiskWatch,
+    pub(super) network_sharing: NetworkSharing,
     /// Volume paths, and updates of their content.
     pub(super) volume_updates: VolumeUpdates,
     /// Requests for disk space seen so far, and whether the newest is pending.
@@ -138,6 +140,7 @@ impl Worker {
             probes: Probes::default(),
             devices: crate::host::devices::hotplug::DeviceWatch::default(),
             disks: crate::host::unplugged_disks::DiskWatch::default(),
+            network_sharing: NetworkSharing::default(),
             volume_updates: VolumeUpdates::default(),
             reclaims: 0,
             must_reclaim: false,
@@ -232,6 +235,8 @@ impl Worker {
                 self.ctx.policies.update_labels(&self.pod).await;
             }
             self.observe().await;
+            Box::pin(self.follow_shared_network()).await;
+            self.follow_hold();
             let host_changes = Some(self.desired.borrow().host_changes);
             if std::mem::replace(&mut self.host_changes, host_changes) != host_changes {
                 self.follow_host();
@@ -318,7 +323,6 @@ impl Worker {
         self.state.deleted |= desired.deleted;
         let (eviction, reclaims) = (desired.eviction.clone(), desired.reclaim_requests);
         let shutdown_deadline_ms = desired.shutdown_deadline_ms;
-        let is_held = desired.is_held;
         for RestartRequest { run, grace_seconds } in &desired.restarts {
             if let Some(record) = self.state.containers.get_mut(&run.container)
                 && record.attempt() == Some(run.attempt)
@@ -332,13 +336,14 @@ impl Worker {
         }
         self.start_eviction(eviction);
         self.start_shutdown(shutdown_deadline_ms);
-        crate::pod::stop::hold(
-            &self.pod,
-            &mut self.state,
-            is_held,
-            crate::pod::clock::now_ms(),
-        );
         self.must_reclaim |= std::mem::replace(&mut self.reclaims, reclaims) != reclaims;
+        self.follow_hold();
+    }
+
+    fn follow_hold(&mut self) {
+        let is_held = self.desired.borrow().is_held || self.network_sharing.needs_new_sandbox;
+        let now_ms = crate::pod::clock::now_ms();
+        crate::pod::stop::hold(&self.pod, &mut self.state, is_held, now_ms);
     }
 
     fn take_newer(&mut self, pod: Arc<Pod>) {
@@ -451,11 +456,14 @@ impl Worker {
         view.claims = volumes::claim_paths(&self.pod, &self.volume_updates.places);
         view.memory_volumes = self.volume_updates.memory_volumes(&self.pod);
         view.has_stale_files = self.volume_updates.reported_failure.is_some();
-        self.view.send_if_modified(|old| {
+        let has_changed = self.view.send_if_modified(|old| {
             let changed = *old != view;
             *old = view;
             changed
         });
+        if has_changed {
+            self.wake_network_users();
+        }
     }
 
     /// The container of that name, and whether it is an init container.

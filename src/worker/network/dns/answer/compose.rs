@@ -35,7 +35,8 @@ pub fn addresses(name: &str, asker: &Asker, view: &View) -> Option<BTreeSet<IpAd
     if let Some(own) = own.filter(|_| !is_added) {
         let neighbours = neighbours(short, namespace, own, view);
         if !neighbours.is_empty() {
-            return Some(all(neighbours));
+            let seen = |service| addresses_for(service, namespace, own);
+            return Some(neighbours.into_iter().flat_map(seen).collect());
         }
         // The others are on networks that it cannot reach.
         let has_networks = |service: &&ServiceEndpoints| {
@@ -65,6 +66,22 @@ pub fn addresses(name: &str, asker: &Asker, view: &View) -> Option<BTreeSet<IpAd
         by_long_name
     };
     Some(all(found))
+}
+
+/// A fixed address takes the place of the pod's IPv4 address, for the project's services on that network.
+fn addresses_for(service: &ServiceEndpoints, namespace: &str, own: &Memberships) -> Vec<IpAddr> {
+    let networks = service.memberships.iter().flat_map(|its| &its.networks);
+    let fixed = networks
+        .filter(|(name, _)| &*service.namespace == namespace && own.networks.contains_key(*name))
+        .find_map(|(_, network)| network.address);
+
+    let addresses = service_addresses(service).into_iter();
+    let replaced = |address: IpAddr| {
+        fixed
+            .filter(|_| address.is_ipv4())
+            .map_or(address, IpAddr::V4)
+    };
+    addresses.map(replaced).collect()
 }
 
 /// Whether all of its networks are internal. Its questions could carry data out of them.

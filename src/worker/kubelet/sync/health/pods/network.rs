@@ -44,16 +44,19 @@ impl History {
         }
 
         let table = |name: &str| read_if_present(format!("/proc/{pid}/net/{name}"));
-        let has_network = !pod_options(&view.pod).is_ok_and(|options| options.has_no_network);
-        if has_network
+        let options = pod_options(&view.pod).unwrap_or_default();
+        if !options.has_no_network
             && let Some(routes) = table("route")?
             && is_cut_off(&routes)?
         {
-            found.push(Finding::new(
-                PodNetworkBroken,
-                "has lost its default route, its address or its link",
-                "delete the pod; if it happens again, find the program that changes its network",
-            ));
+            let advice = match options.shared_network {
+                Some(_) => "start or restart the service whose network it uses",
+                None => {
+                    "delete the pod; if it happens again, find the program that changes its network"
+                }
+            };
+            let problem = "has lost its default route, its address or its link";
+            found.push(Finding::new(PodNetworkBroken, problem, advice));
         }
 
         let is_probed = spec.containers.iter().any(|container| {
