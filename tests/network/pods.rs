@@ -101,6 +101,15 @@ fn a_restart_keeps_addresses_and_calls_can_be_repeated_as_root() {
             a
         );
         assert!(two.reaches(a), "a new pod under a used address answers");
+
+        // As a VPN client does.
+        two.run("ip route replace default dev lo").unwrap();
+        network.attach("two", two.pid(), &[]).await.unwrap();
+        let routes = two.run("ip route show default").unwrap();
+        assert!(
+            routes.contains("dev lo") && !routes.contains("eth0"),
+            "{routes}"
+        );
     });
 }
 

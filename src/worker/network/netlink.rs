@@ -117,7 +117,23 @@ impl Netlink {
     }
 
     /// Sets the default route through `gateway` on link `index`, even if the link has no network with that gateway.
-    pub async fn set_default_route(&self, index: u32, gateway: IpAddr) -> Result<(), NetworkError> {
+    /// Another default route stays, because it may be that of a VPN.
+    pub async fn ensure_default_route(
+        &self,
+        index: u32,
+        gateway: IpAddr,
+    ) -> Result<(), NetworkError> {
+        let family = match gateway {
+            IpAddr::V4(_) => AddressFamily::Inet,
+            IpAddr::V6(_) => AddressFamily::Inet6,
+        };
+        let is_default = |route: &RouteMessage| {
+            route.header.destination_prefix_length == 0 && route.header.table == libc::RT_TABLE_MAIN
+        };
+        if self.routes_of(family).await?.iter().any(is_default) {
+            return Ok(());
+        }
+
         let route = match gateway {
             IpAddr::V4(gateway) => RouteMessageBuilder::<Ipv4Addr>::new_static()
                 .output_interface(index)

@@ -200,7 +200,7 @@ impl Veth {
             let hardware = mac_address(self.gateway.v4);
             for gateway in self.gateway.iter().filter(|ip| has_ipv6 || ip.is_ipv4()) {
                 netlink.add_neighbour(index, gateway, &hardware).await?;
-                netlink.set_default_route(index, gateway).await?;
+                netlink.ensure_default_route(index, gateway).await?;
             }
             Ok(true)
         })
