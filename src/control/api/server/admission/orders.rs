@@ -56,7 +56,14 @@ impl Api {
             return Ok(Ok(()));
         };
 
-        for requirement in old.into_iter().chain(new) {
+        // The progress of a replacement names volumes, and the leader binds them.
+        let progress = |object: &Value| object.field(["data", replacement::PROGRESS]).clone();
+        let sets_progress = new.is_some()
+            && (old.is_none() || progress(before) != progress(config_map))
+            && !progress(config_map).is_null();
+        let of_progress = sets_progress.then(|| Requirement::CreateJobs(NAMESPACE.to_owned()));
+
+        for requirement in [old, new, of_progress].into_iter().flatten() {
             let refusal = match requirement {
                 Requirement::Administrator => {
                     (!user.groups.iter().any(|group| group == ADMINISTRATORS)).then(|| {
