@@ -11,6 +11,7 @@ use anyhow::{Context, bail, ensure};
 use coracle_client::revisions;
 use coracle_compose::translate::CHECKSUM;
 use coracle_object::json_fields::{Fields, boolean, list, text};
+use coracle_records::compose::{POD_OPTIONS, PodOptions};
 use coracle_restores::objects::annotation;
 use serde_json::Value;
 
@@ -74,6 +75,18 @@ pub(super) async fn undo(selection: &Selection<'_>) -> Result<Draft, anyhow::Err
     let all = revisions::fetch(&selection.application.project.client, kind.name(), object).await?;
     let previous = revisions::previous(&all);
     let previous = previous.with_context(|| format!("{} has no earlier version", target.name))?;
+
+    if let [service] = selection.workloads.as_slice() {
+        let options = annotation(&previous.template, POD_OPTIONS).unwrap_or("{}");
+        let earlier = PodOptions::parse(options)?.containers;
+        ensure!(
+            earlier
+                .keys()
+                .all(|name| service.options.containers.contains_key(name)),
+            "the earlier version of {} contains other services, which would run twice",
+            target.name
+        );
+    }
 
     let mut draft = Draft {
         obstacle: ensure_not_paused(object).err(),
