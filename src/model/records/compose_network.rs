@@ -37,6 +37,9 @@ pub struct Membership {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_internal: bool,
     pub names: BTreeSet<String>,
+    /// Only such a service reaches the fixed addresses of others.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_subnet: bool,
     /// The `ipv4_address`, to which the names lead inside the project.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,

@@ -89,6 +89,10 @@ pub fn chains<'a>(
                 "{from_member} ip daddr {range} ip daddr != {cluster} fib daddr type != local drop"
             ));
 
+        // A pod would drop a packet from its own fixed address, so that is left to the masquerade for hairpins.
+        for (pod, _) in members.iter().filter(|(_, own)| own.is_fixed) {
+            leaving = leaving.rule(format!("ip saddr {pod} ip daddr {pod} return"));
+        }
         let translation = format!(
             "ip daddr {{ {pods} }} snat ip to ip saddr map {{ {} }}",
             elements(&sources)

@@ -99,6 +99,7 @@ fn check_driver_option(option: &Setting) {
 }
 
 pub fn set_options(context: &Context, group: &Group, options: &mut PodOptions) {
+    options.has_no_network = group.owner.get("network_mode").text() == "none";
     if let Some(owner) = group.joined() {
         let shares_ipc = security::shares_ipc(group);
         options.shared_network = Some(SharedNetwork { owner, shares_ipc });
@@ -106,7 +107,6 @@ pub fn set_options(context: &Context, group: &Group, options: &mut PodOptions) {
     }
 
     options.subnet_addresses = context.addresses.of_service(&group.name).collect();
-    options.has_no_network = group.owner.get("network_mode").text() == "none";
     options.needs_ipv6 = networks(group).iter().any(|network| network.has_ipv6);
 }
 
@@ -276,6 +276,7 @@ fn memberships(context: &Context, group: &Group) -> Memberships {
             Scope::Network(label) => *label == network.label,
             Scope::Link => false,
         });
+        let in_subnet = context.addresses.get(&group.name, &network.key);
         let membership = Membership {
             is_shared: network.is_shared,
             is_internal: network.is_internal,
@@ -283,7 +284,8 @@ fn memberships(context: &Context, group: &Group) -> Memberships {
                 .map(|name| name.text.clone())
                 .chain([group.name.clone()])
                 .collect(),
-            address: context.addresses.fixed(&group.name, &network.key),
+            has_subnet: in_subnet.is_some(),
+            address: in_subnet.filter(|own| own.is_fixed).map(|own| own.address),
         };
         memberships.networks.insert(network.label, membership);
     }

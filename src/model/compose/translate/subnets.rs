@@ -21,9 +21,8 @@ impl Addresses {
             .copied()
     }
 
-    pub fn fixed(&self, name: &str, network: &str) -> Option<Ipv4Addr> {
-        let own = self.0.get(name)?.get(network)?;
-        own.is_fixed.then_some(own.address)
+    pub fn get(&self, name: &str, network: &str) -> Option<&SubnetAddress> {
+        self.0.get(name)?.get(network)
     }
 }
 

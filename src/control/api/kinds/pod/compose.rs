@@ -66,7 +66,10 @@ fn check_network(pod: &Value, options: &PodOptions) -> Result<(), &'static str> 
     let has_subnets = !options.subnet_addresses.is_empty();
     if let Some(shared) = &options.shared_network {
         require(
-            !needs_own && !has_subnets && !is_on_host && pod.field(["spec", "hostUsers"]) != false,
+            options.nameservers.is_empty()
+                && !has_subnets
+                && !is_on_host
+                && pod.field(["spec", "hostUsers"]) != false,
             "a pod with sharedNetwork may have neither network settings nor a user namespace of its own",
         )?;
         require(

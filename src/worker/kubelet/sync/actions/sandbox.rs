@@ -73,7 +73,9 @@ impl Worker {
             .await
             .map_err(|e| e.to_string())?;
         planted::crash_point(|| "sandbox without an address".to_owned());
+        let joined = owner.map_or(Ok(()), |owner| self.confirm_network_owner(&owner));
         let ready = async {
+            joined?;
             let granted = granted(&pod, &self.state).into_owned();
             let settled = ctx.cgroups.apply(&granted).await;
             settled.map_err(|e| e.to_string())?;

@@ -86,6 +86,18 @@ impl Worker {
         })
     }
 
+    /// The owner may have ended while the sandbox was made. If it has not seen this pod yet, it looks again.
+    pub(super) fn confirm_network_owner(&mut self, joined: &NetworkOwner) -> Result<(), String> {
+        let is_it = |pod: &Pod| pod.metadata.uid.as_ref() == Some(&joined.pod_uid);
+        self.ctx.pods.wake(is_it);
+
+        let is_same = self.network_owner()?.as_ref() == Some(joined)
+            && self.has_same_network(&joined.pod_uid) == Some(true);
+        is_same
+            .then_some(())
+            .ok_or_else(|| "the service whose network it uses has restarted".to_owned())
+    }
+
     pub(crate) fn wake_network_users(&self) {
         if service_of(&self.pod).is_some() {
             self.ctx.pods.wake(|pod| uses_network_of(pod, &self.pod));
@@ -101,8 +113,14 @@ impl Worker {
 
         if let Some(owner) = self.working_owner(&options) {
             if is_alive {
+                // A command of `compose run` must not be repeated, so it stays without a network.
+                let policy = self
+                    .pod
+                    .spec
+                    .as_ref()
+                    .and_then(|spec| spec.restart_policy.as_deref());
                 self.network_sharing.needs_new_sandbox |=
-                    self.has_same_network(&owner.pod_uid) == Some(false);
+                    policy != Some("Never") && self.has_same_network(&owner.pod_uid) == Some(false);
             } else if std::mem::take(&mut self.network_sharing.awaits_owner) {
                 self.state.sandbox = Sandbox::Absent;
             }
@@ -110,6 +128,8 @@ impl Worker {
 
         if is_alive && !self.network_sharing.needs_new_sandbox && self.has_left_users_behind() {
             self.network_sharing.needs_new_sandbox = true;
+            // No pod may join from now on.
+            self.publish();
             // The sandbox goes only after a report, which may take long.
             if let Err(error) = self.ctx.network.detach(&self.uid).await {
                 tracing::warn!(pod = %self.name(), %error, "the users of its network keep their link until its sandbox goes");
@@ -123,16 +143,13 @@ impl Worker {
         Some(runtime.network_namespace(&self.uid)? == runtime.network_namespace(other_uid)?)
     }
 
-    /// Whether its run has ended while other pods are in its network namespace.
+    /// Whether its run has ended while other pods may be in its network namespace.
     fn has_left_users_behind(&self) -> bool {
         let mut records = self.state.containers.values();
         let has_ended = records.any(|record| {
             record.service.is_some() && record.in_current_sandbox && !record.is_running()
         });
-        has_ended
-            && self.ctx.pods.views().iter().any(|view| {
-                uses_network_of(&view.pod, &self.pod)
-                    && self.has_same_network(uid_of(view)) == Some(true)
-            })
+        let is_user = |view: &PodView| !view.is_finished && uses_network_of(&view.pod, &self.pod);
+        has_ended && self.ctx.pods.views().iter().any(is_user)
     }
 }

@@ -72,7 +72,10 @@ pub fn addresses(name: &str, asker: &Asker, view: &View) -> Option<BTreeSet<IpAd
 fn addresses_for(service: &ServiceEndpoints, namespace: &str, own: &Memberships) -> Vec<IpAddr> {
     let networks = service.memberships.iter().flat_map(|its| &its.networks);
     let fixed = networks
-        .filter(|(name, _)| &*service.namespace == namespace && own.networks.contains_key(*name))
+        .filter(|(name, _)| {
+            &*service.namespace == namespace
+                && own.networks.get(*name).is_some_and(|ours| ours.has_subnet)
+        })
         .find_map(|(_, network)| network.address);
 
     let addresses = service_addresses(service).into_iter();

@@ -62,7 +62,8 @@ impl History {
         let is_probed = spec.containers.iter().any(|container| {
             container.readiness_probe.is_some() || container.liveness_probe.is_some()
         });
-        if is_probed {
+        // The sockets of a shared network count for its owner.
+        if is_probed || options.shared_network.is_some() {
             return Ok(());
         }
 
