@@ -77,7 +77,7 @@ impl Schedule {
             ))
         })?;
         Ok(Schedule {
-            cron: parsed.with_skipped_times(),
+            cron: parsed.despite_daylight_saving(),
             retention,
             lock,
             since,

@@ -106,7 +106,7 @@ impl CronJobs {
         let zone = spec.time_zone.as_deref();
         let cron = Cron::parse_with_default_zone(&spec.schedule, zone, &self.time_zone).ok()?;
         if crate::backups::is_schedule(cron_job) {
-            return Some(cron.with_skipped_times());
+            return Some(cron.despite_daylight_saving());
         }
         Some(cron)
     }

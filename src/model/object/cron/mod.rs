@@ -39,7 +39,7 @@ pub enum CronError {
 pub struct Cron {
     rule: Rule,
     zone: TimeZone,
-    runs_skipped_times: bool,
+    corrects_daylight_saving: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -188,26 +188,31 @@ impl Cron {
         Ok(Cron {
             rule,
             zone,
-            runs_skipped_times: false,
+            corrects_daylight_saving: false,
         })
     }
 
-    /// For backups and snapshots: a time that daylight saving skips runs at the moment of the change.
-    pub fn with_skipped_times(self) -> Cron {
+    /// For backups and snapshots: a time that daylight saving skips runs at the moment of the change, and one that it
+    /// repeats runs once.
+    pub fn despite_daylight_saving(self) -> Cron {
         Cron {
-            runs_skipped_times: true,
+            corrects_daylight_saving: true,
             ..self
         }
     }
 
     /// The first run after `after`, or `None` if there is none (31 February). Times skipped by a daylight saving change
-    /// do not run, except [`Cron::with_skipped_times`]; repeated ones run twice.
+    /// do not run, and repeated ones run twice, except with [`Cron::despite_daylight_saving`].
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         match &self.rule {
             Rule::Fields(fields) => {
-                let next = fields.next(after, &self.zone)?;
-                if !self.runs_skipped_times {
+                let mut next = fields.next(after, &self.zone)?;
+                if !self.corrects_daylight_saving {
                     return Some(next);
+                }
+
+                while fields.is_repetition(next, &self.zone) {
+                    next = fields.next(next, &self.zone)?;
                 }
 
                 let changes = self.zone.following(after).map(|change| change.timestamp());
@@ -289,6 +294,13 @@ impl CronFields {
             };
         }
         None
+    }
+
+    /// Whether the clocks have shown the time of `run` before. A schedule for every hour keeps its pace.
+    fn is_repetition(&self, run: Timestamp, zone: &TimeZone) -> bool {
+        let is_hourly = self.hours.count_ones() == 24;
+        let first = zone.to_ambiguous_timestamp(zone.to_datetime(run)).earlier();
+        !is_hourly && first.is_ok_and(|first| first < run)
     }
 
     /// Whether a run falls into the local times that the zone skips at `change`.
@@ -455,8 +467,26 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_time_can_run_at_the_change() {
+    fn skipped_and_repeated_times_can_run_once() {
         for (schedule, zone, after, expected) in [
+            (
+                "0 3 * * *",
+                "Europe/Helsinki",
+                "2026-10-24T12:00:00Z",
+                "2026-10-25T03:00:00+03:00",
+            ),
+            (
+                "0 3 * * *",
+                "Europe/Helsinki",
+                "2026-10-25T00:00:00Z",
+                "2026-10-26T03:00:00+02:00",
+            ),
+            (
+                "0 * * * *",
+                "Europe/Helsinki",
+                "2026-10-25T00:00:00Z",
+                "2026-10-25T03:00:00+02:00",
+            ),
             (
                 "0 3 * * *",
                 "Europe/Helsinki",
@@ -502,7 +532,7 @@ mod tests {
         ] {
             let cron = Cron::parse(schedule, Some(zone))
                 .unwrap()
-                .with_skipped_times();
+                .despite_daylight_saving();
             let next = cron.next(after.parse().unwrap()).unwrap();
             assert_eq!(cron.format_time(next), expected, "{schedule} in {zone}");
         }

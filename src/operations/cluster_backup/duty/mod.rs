@@ -188,7 +188,7 @@ fn parse_schedule(orders: &Orders) -> Result<Cron, Error> {
     let settings = &orders.order.settings;
     let parsed = Cron::parse(&settings.schedule, settings.time_zone.as_deref());
     parsed
-        .map(Cron::with_skipped_times)
+        .map(Cron::despite_daylight_saving)
         .map_err(|_| Error::Setting("schedule or time zone"))
 }
 

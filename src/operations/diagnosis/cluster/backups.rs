@@ -319,7 +319,8 @@ impl<'a> Facts<'a> {
             self.schedule.field(["spec", "timeZone"]).as_str(),
             &local_time_zone::host_time_zone(),
         );
-        Some(cron.ok()?.next(since)?.as_second())
+        let cron = cron.ok()?.despite_daylight_saving();
+        Some(cron.next(since)?.as_second())
     }
 
     fn is_overdue(&self) -> bool {
