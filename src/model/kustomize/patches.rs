@@ -95,7 +95,12 @@ fn apply_entry(
     directory: &Directory,
     set: &mut ResourceSet,
 ) -> Result<(), anyhow::Error> {
-    let text = text_of(entry, directory)?;
+    let mut text = text_of(entry, directory)?;
+    if entry.path.is_empty() {
+        // As in kustomize, so that a block at the end of an inline patch has no line end.
+        text.truncate(text.trim_end().len());
+    }
+
     let budget = directory.budget();
     budget.visit(1, set.list.len())?;
     let selector = entry.target.as_ref().map(Selector::new).transpose()?;
