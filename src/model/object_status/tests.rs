@@ -441,6 +441,7 @@ fn add_ons_are_judged_by_conditions_and_the_table_or_not_at_all() {
         ("longhorn.io", "Volume", json!({"robustness": "degraded"}), "minor"),
         ("snapshot.storage.k8s.io", "VolumeSnapshot", json!({"error": {"message": "no class"}}), "Failed"),
         ("gateway.networking.k8s.io", "HTTPRoute", json!({"parents": [{"conditions": [unmet("Accepted")]}]}), "Failed"),
+        ("gateway.networking.k8s.io", "Gateway", json!({"conditions": [{"type": "Programmed", "status": "Unknown", "lastTransitionTime": "1970-01-01T00:00:00Z"}]}), "Failed"),
         ("a.test", "Run", json!({"phase": "Failed"}), "minor"),
         ("a.test", "Run", json!({"conditions": [unmet("Succeeded")]}), "minor"),
         ("a.test", "Database", json!({"phase": "Failed", "conditions": [unmet("Ready")]}), "Failed"),

@@ -171,6 +171,12 @@ impl Version {
         (!is_complete).then(|| format!("the defaults of its schema exceed the limit of {DEFAULTS_BYTES_MAX} bytes of memory"))
     }
 
+    /// Whether the schema has a default for the whole `status`.
+    pub fn has_default_status(&self) -> bool {
+        let status = self.schema().and_then(|schema| schema.property("status"));
+        status.and_then(Schema::default).is_some()
+    }
+
     /// Checks an object against the schema, the rules of the `scale` subresource, embedded resources and list types, and
     /// `x-kubernetes-validations`. `old`: the object that it replaces, for transition rules; what was wrong in it may
     /// stay wrong as long as it does not change.

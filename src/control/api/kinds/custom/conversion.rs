@@ -2,8 +2,9 @@
 
 use super::CustomVersion;
 use crate::kinds::objects::managed_fields;
-use coracle_custom_resources::Definition;
+use coracle_custom_resources::{Definition, Version};
 use coracle_object::json_fields::{Fields, FieldsMut};
+use coracle_object::json_text;
 use coracle_store::Revision;
 use serde_json::Value;
 
@@ -15,22 +16,27 @@ impl CustomVersion {
 
     /// A stored object in this version.
     pub fn convert(&self, mut object: Value) -> Value {
-        let Some((revision, definition)) = self.definition() else {
-            return object;
-        };
-        // With a webhook, this has happened before it converted the object.
-        if definition.webhook.is_none() {
-            normalize_stored(&definition, revision, &mut object);
+        self.normalize(&mut object);
+        if let Some((_, definition)) = self.definition() {
+            copy_fields(&definition, self.version, &mut object);
         }
-        copy_fields(&definition, self.version, &mut object);
         object
+    }
+
+    /// See [`normalize_stored`]. With a webhook, this has happened before it converted the object.
+    pub fn normalize(&self, object: &mut Value) {
+        if let Some((revision, definition)) = self.definition()
+            && definition.webhook.is_none()
+        {
+            normalize_stored(&definition, revision, object);
+        }
     }
 
     /// The object as it is stored.
     pub fn to_stored(&self, mut object: Value) -> Value {
         if let Some((_, definition)) = self.definition()
             && let Some(stored) = definition.stored_version()
-            && stored.name != self.version
+            && (stored.name != self.version || lacks_default_status(stored, &object))
         {
             copy_fields(&definition, &stored.name, &mut object);
             // Readers of this version copy it.
@@ -44,33 +50,52 @@ impl CustomVersion {
         header(json).map(|(version, _)| version) == self.stored_version().as_deref()
     }
 
-    /// Whether a stored object may look different in this version: it is stored in another one, or its definition has
-    /// changed since it was written.
+    /// Whether a stored object may look different in this version: it is stored in another one, or not
+    /// [normalized](is_normalized).
     pub fn differs(&self, json: &[u8]) -> bool {
         let Some((revision, definition)) = self.definition() else {
             return false;
         };
-        let is_old = |written| definition.webhook.is_none() && written < revision;
-        header(json).is_none_or(|(version, written)| version != self.version || is_old(written))
+        header(json).is_none_or(|(version, _)| version != self.version)
+            || (definition.webhook.is_none() && !is_normalized(&definition, revision, json))
     }
 }
 
-/// Brings an object that was written before its definition changed into the form that its version has now: without fields
-/// that the schema lacks, and with defaults.
+/// Creation drops the status, if it is a subresource. Earlier releases stored the object without its default.
+pub fn lacks_default_status(version: &Version, object: &Value) -> bool {
+    version.has_default_status() && object.get("status").is_none()
+}
+
+/// Whether [`normalize_stored`] has nothing to do. It does not decode the object.
+pub fn is_normalized(definition: &Definition, changed: Revision, json: &[u8]) -> bool {
+    let Some((version, written)) = header(json) else {
+        return false;
+    };
+    let version = definition.version(version);
+    let needs_status = version.is_some_and(Version::has_default_status);
+    written >= changed && (!needs_status || json_text::field(json, "status").is_some())
+}
+
+/// Brings an object that was written before its definition changed, or without its default status, into the form that its
+/// version has now: without fields that the schema lacks, and with defaults.
 pub fn normalize_stored(definition: &Definition, changed: Revision, object: &mut Value) {
-    let written = object.field(["metadata", "resourceVersion"]).as_str();
-    let written = written.and_then(|written| written.parse().ok());
-    if written.is_some_and(|written| Revision(written) >= changed) {
-        return;
-    }
     let api_version = object["apiVersion"].as_str().unwrap_or_default();
     let (_, version) = api_version.split_once('/').unwrap_or_default();
-    if let Some(version) = definition.version(version) {
-        let owners = managed_fields::detach(object);
-        let _ = version.prune(object);
-        version.default(object);
-        managed_fields::attach(owners, object);
+    let Some(version) = definition.version(version) else {
+        return;
+    };
+
+    let written = object.field(["metadata", "resourceVersion"]).as_str();
+    let written = written.and_then(|written| written.parse().ok());
+    let is_current = written.is_some_and(|written| Revision(written) >= changed);
+    if is_current && !lacks_default_status(version, object) {
+        return;
     }
+
+    let owners = managed_fields::detach(object);
+    let _ = version.prune(object);
+    version.default(object);
+    managed_fields::attach(owners, object);
 }
 
 /// Changes the version of an object, and removes fields that the new one lacks.

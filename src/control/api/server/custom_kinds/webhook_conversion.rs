@@ -6,7 +6,9 @@
 use super::CustomKinds;
 use crate::Api;
 use crate::kinds::custom::CustomVersion;
-use crate::kinds::custom::conversion::{header, normalize_stored};
+use crate::kinds::custom::conversion::{
+    header, is_normalized, lacks_default_status, normalize_stored,
+};
 use crate::kinds::objects::managed_fields;
 use crate::kinds::{Kind, qualified};
 use crate::server::encoding::encode::{self, encode};
@@ -91,11 +93,11 @@ impl Converter<'_> {
         let version = self.custom.version;
         let (mut permit, mut batch, mut bytes) = (None, Vec::new(), 0);
         for json in objects {
-            let header = header(json);
-            if header.is_some_and(|(found, written)| found == version && written >= self.revision) {
+            let has_version = header(json).is_some_and(|(found, _)| found == version);
+            if has_version && is_normalized(&self.definition, self.revision, json) {
                 continue;
             }
-            if permit.is_none() && header.is_none_or(|(found, _)| found != version) {
+            if permit.is_none() && !has_version {
                 permit = Some(self.permit().await?);
             }
             if bytes + json.len() > BATCH_BYTES {
@@ -123,11 +125,14 @@ impl Converter<'_> {
     }
 
     /// The object in the version in which it is stored.
-    pub async fn to_stored(&self, object: Value) -> ApiResult<Value> {
+    pub async fn to_stored(&self, mut object: Value) -> ApiResult<Value> {
         let Some(stored) = self.definition.stored_version() else {
             return Ok(object);
         };
         if *object.field("apiVersion") == format!("{}/{}", self.definition.group, stored.name) {
+            if lacks_default_status(stored, &object) {
+                stored.default(&mut object);
+            }
             return Ok(object);
         }
         let _permit = self.permit().await?;

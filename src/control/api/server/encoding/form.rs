@@ -49,7 +49,7 @@ pub fn object(
             json_response(code, managed_fields::for_client(json, form == Form::Json))
         }
         Form::Table => {
-            let value = decode_for_table(&json)?;
+            let value = decode_row(kind, &json)?;
             let metadata = json!({"resourceVersion": value.field(["metadata", "resourceVersion"])});
             let rows = table(kind, &[value], metadata, include_object(query)?, true);
             json_response(code, rows.to_string())
@@ -87,6 +87,15 @@ pub fn to_version(kind: &Kind, json: &[u8]) -> ApiResult<Option<Bytes>> {
     }
     let object = kind.from_stored(decode_stored(json)?);
     Ok(Some(encode::as_stored(&object)))
+}
+
+/// Decodes a stored object for its row in a Table, whose cells show defaults too.
+pub fn decode_row(kind: &Kind, json: &[u8]) -> ApiResult<Value> {
+    let mut object = decode_for_table(json)?;
+    if let Some(custom) = kind.strategy.custom() {
+        custom.normalize(&mut object);
+    }
+    Ok(object)
 }
 
 /// A Table of stored objects. Columns are computed from the stored version; the rows contain the kind's own version.
@@ -212,7 +221,7 @@ pub fn stream_table(
         head.shift_remove("rows");
     }
     stream_list(&head, "rows", items, move |item, chunk| {
-        match decode_for_table(item) {
+        match decode_row(kind, item) {
             Ok(object)
                 if include == IncludeObject::Metadata && object.field("metadata").is_object() =>
             {

@@ -172,18 +172,76 @@ async fn an_update_without_changes_migrates_an_object() {
     server.raft.close().await;
 }
 
+#[tokio::test]
+async fn objects_have_their_default_status() {
+    let (server, stop) = leader().await;
+    let mut first = version("v1", true, &json!({}));
+    first["subresources"] = json!({"status": {}});
+    first["selectableFields"] = json!([{"jsonPath": ".status.phase"}]);
+    first["additionalPrinterColumns"] =
+        json!([{"name": "Phase", "type": "string", "jsonPath": ".status.phase"}]);
+    first["schema"]["openAPIV3Schema"]["properties"]["status"] = json!({"type": "object", "default": {},
+        "properties": {"phase": {"type": "string", "default": "Waiting"}}});
+    let sites = definition("sites", "Site", &[first]);
+    server
+        .request_ok(&format!("POST {DEFINITIONS}"), sites)
+        .await;
+    wait_for(&server, "sites", "Established", "True").await;
+
+    let waiting = json!({"phase": "Waiting"});
+    let site = json!({"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "a"}, "status": {"phase": "Forged"}});
+    for query in ["?dryRun=All", ""] {
+        let create = format!("POST {SITES}{query}");
+        let created = server.request_ok(&create, site.clone()).await;
+        assert_eq!(created["status"], waiting, "{query}");
+    }
+    let selected = format!("{SITES}?fieldSelector=status.phase%3DWaiting");
+    assert_eq!(server.get(&selected).await.1["items"][0]["status"], waiting);
+
+    // Earlier releases stored no status.
+    let key = "sites.example.com/default/a".to_owned();
+    change_stored(&server, key, |site| {
+        site.as_object_mut().unwrap().remove("status");
+    })
+    .await;
+    let (_, found) = server.get(&format!("{SITES}/a")).await;
+    assert_eq!(found["status"], waiting);
+    assert_eq!(server.get(SITES).await.1["items"][0]["status"], waiting);
+    let events = server.watch(&format!("{SITES}?watch=1"), 1).await;
+    assert_eq!(events[0].1["status"], waiting);
+    for path in [SITES.to_owned(), format!("{SITES}/a")] {
+        let accept = "application/json;as=Table;v=v1;g=meta.k8s.io";
+        let request = http::Request::get(path).header("accept", accept);
+        let request = request.body(axum::body::Body::empty()).unwrap();
+        let (_, table) = server.send(request).await;
+        assert_eq!(table["rows"][0]["cells"], json!(["a", "Waiting"]));
+    }
+
+    // The default is no change, and a controller can patch it.
+    let put = format!("PUT {SITES}/a");
+    assert_eq!(server.request_ok(&put, found.clone()).await, found);
+    let patch = format!("PATCH {SITES}/a/status");
+    let ready = json!({"status": {"phase": "Ready"}});
+    let patched = server.request_ok(&patch, ready.clone()).await;
+    assert_eq!(patched["status"], ready["status"]);
+    stop.cancel();
+    server.raft.close().await;
+}
+
 /// Stores a definition as an older release might have, without the checks.
 async fn store_unchecked(server: &Server, name: &str, change: impl FnOnce(&mut Value)) {
-    let key = coracle_store::Key(format!(
-        "{}{name}.example.com",
-        crate::kinds::custom::PREFIX
-    ));
+    let key = format!("{}{name}.example.com", crate::kinds::custom::PREFIX);
+    change_stored(server, key, change).await;
+}
+
+async fn change_stored(server: &Server, key: String, change: impl FnOnce(&mut Value)) {
+    let key = coracle_store::Key(key);
     let stored = server.api.inner.store.get(&key).unwrap().unwrap();
-    let mut definition = crate::stored::decode_stored(&stored.json).unwrap();
-    change(&mut definition);
+    let mut object = crate::stored::decode_stored(&stored.json).unwrap();
+    change(&mut object);
     let put = coracle_store::Op::Put {
         key,
-        body: crate::server::encoding::encode::encode(&definition).unwrap(),
+        body: crate::server::encoding::encode::encode(&object).unwrap(),
         expect: coracle_store::Expect::Revision(stored.revision),
     };
     server

@@ -10,7 +10,6 @@ use crate::kinds::Kind;
 use crate::kinds::objects::managed_fields;
 use crate::kinds::table::IncludeObject;
 use crate::server::authz::node_limits::foreign_pods::{PodReader, reduced};
-use crate::server::budgets::stored::decode_for_table;
 use crate::server::custom_kinds::DefinitionWatch;
 use crate::server::encoding::negotiate::Form;
 use crate::server::encoding::{encode, form};
@@ -435,7 +434,7 @@ impl WatchStream {
                 })
             }
             Form::Table => {
-                let object = decode_for_table(json)?;
+                let object = form::decode_row(self.kind, json)?;
                 let metadata =
                     json!({"resourceVersion": object.field(["metadata", "resourceVersion"])});
                 let headers = !self.headers_sent;
