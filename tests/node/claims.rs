@@ -6,6 +6,7 @@ use crate::{namespace, shared};
 
 tests![
     the_default_class_makes_a_volume,
+    the_first_user_gives_a_claim_to_its_group,
     a_claim_is_bound_to_a_volume_that_fits,
     a_pod_waits_for_its_claim,
     read_write_once_pod_allows_one_pod,
@@ -128,6 +129,36 @@ fn the_default_class_makes_a_volume() {
         .ok));
     assert!(eventually(|| !node.kubectl(&["get", "pv", &volume]).ok));
     assert!(!std::path::Path::new(&path).exists());
+}
+
+fn the_first_user_gives_a_claim_to_its_group() {
+    const SPACE: &str = "pvc-group";
+    let node = namespace(SPACE);
+    let kubectl = |line: &str| {
+        let words: Vec<&str> = ["-n", SPACE].into_iter().chain(line.split(' ')).collect();
+        node.kubectl(&words)
+    };
+    let modes_for = |name: &str, context: &str| {
+        let script = "busybox stat -c '%a %g' /v /v/f";
+        let context = format!("spec:\n  securityContext: {{{context}}}\n");
+        let manifest = user(name, "Never", script, "data").replace("spec:\n", &context);
+        output(&node, SPACE, name, &manifest)
+    };
+    let (untouched, given) = ("777 0\n600 0\n", "2777 7\n660 7\n");
+
+    apply(&node, SPACE, &claim("data", "accessModes: [ReadWriteOnce]"));
+    let script = "umask 77; echo written > /v/f; sleep 3600";
+    apply(&node, SPACE, &user("root", "Always", script, "data"));
+    crate::volumes::wait_inside(&node, SPACE, "root", "cat /v/f", "written\n");
+    assert_eq!(modes_for("beside", "fsGroup: 7"), untouched);
+    wait_for_output(|| kubectl("get events"), &["AlreadyMountedVolume"]);
+    kubectl("delete pod root beside").must();
+
+    kubectl("label pvc data coracle.dev/compose-project=shop").must();
+    assert_eq!(modes_for("project", "fsGroup: 7"), untouched);
+    kubectl("label pvc data coracle.dev/compose-project-").must();
+
+    assert_eq!(modes_for("first", "fsGroup: 7"), given);
 }
 
 fn a_claim_is_bound_to_a_volume_that_fits() {

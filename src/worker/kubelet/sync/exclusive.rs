@@ -11,18 +11,18 @@ pub const IN_USE: &str =
     "volume uses the ReadWriteOncePod access mode and is already in use by another pod";
 
 /// Namespace and name.
-type ClaimKey = (String, String);
+pub(super) type ClaimKey = (String, String);
 
 /// The UID of the pod that holds each claim. Bounded by the node's pods, because each use drops those that have left.
 #[derive(Default)]
 pub struct ExclusiveClaims(Mutex<BTreeMap<ClaimKey, String>>);
 
-fn uid(pod: &Pod) -> &str {
+pub(super) fn uid(pod: &Pod) -> &str {
     pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
 /// The pod's claims, with the names of their volumes.
-fn claims_of(pod: &Pod) -> impl Iterator<Item = (&str, ClaimKey)> {
+pub(super) fn claims_of(pod: &Pod) -> impl Iterator<Item = (&str, ClaimKey)> {
     let volumes = pod
         .spec
         .iter()

@@ -139,12 +139,17 @@ impl VolumePath {
                 read_only: *read_only,
                 ..VolumePath::default()
             }),
+            Plan::EphemeralClaim { path } => Some(VolumePath {
+                path: PathBuf::from(path),
+                ..VolumePath::default()
+            }),
             _ => None,
         }
     }
 }
 
-/// Creates or finds one volume and updates its files. Does not handle images and volumes of CSI drivers.
+/// Creates or finds one volume and updates its files. Does not handle images, volumes of CSI drivers, and the
+/// `fsGroup` of claims.
 pub fn create(
     plan: &Plan,
     on_disk: &Path,
@@ -190,13 +195,14 @@ pub fn create(
                 });
             }
         }
+        Plan::EphemeralClaim { path } => {
+            let directory = host_path::prepare(Path::new(path), "DirectoryOrCreate")?;
+            (directory, false)
+        }
         Plan::Local { path, read_only } => {
             let path = PathBuf::from(path);
             if fs::metadata(&path).is_err() {
                 return Err(VolumeError::NoLocal(path.display().to_string()));
-            }
-            if !read_only {
-                ownership.apply(&path, false)?;
             }
             (path, *read_only)
         }

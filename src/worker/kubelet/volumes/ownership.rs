@@ -87,6 +87,10 @@ fn change_group(path: &Path, group: u32, mask: u32) -> Result<(), VolumeError> {
     } else {
         mask
     };
+    // Setting the same mode would still write the inode. A change of the group clears the set-ID bits.
+    if found.gid() == group && found.mode() & mask == mask {
+        return Ok(());
+    }
     set_mode(path, (found.mode() | mask) & 0o7777)
 }
 

@@ -62,7 +62,11 @@ pub enum Plan {
         /// The pod only compares the claim with its backups, so an empty directory can stand in for a missing one.
         is_inspection: bool,
     },
-    /// An existing directory whose group is changed to `fsGroup`.
+    /// A directory of our provisioner for an ephemeral volume, which may start empty again.
+    EphemeralClaim {
+        path: String,
+    },
+    /// An existing directory.
     Local {
         path: String,
         read_only: bool,
@@ -77,6 +81,26 @@ pub enum Plan {
         reference: String,
         pull_policy: Option<String>,
     },
+}
+
+impl Plan {
+    /// The directory of a claim on this node, if `fsGroup` applies to it. Those of our provisioner count as `local`
+    /// volumes, as in k3s, although their PersistentVolumes have a `hostPath`.
+    pub fn fs_group_directory(&self) -> Option<&str> {
+        match self {
+            Plan::EphemeralClaim { path }
+            | Plan::LocalClaim {
+                path,
+                read_only: false,
+                ..
+            }
+            | Plan::Local {
+                path,
+                read_only: false,
+            } => Some(path),
+            _ => None,
+        }
+    }
 }
 
 /// The objects that a pod's volumes refer to.
@@ -153,19 +177,25 @@ pub fn holds_files(volume: &Volume) -> bool {
         || volume.projected.is_some()
 }
 
-/// `None` for the volumes of other provisioners, and for ephemeral ones, which may start empty again.
+/// `None` for the volumes of other provisioners.
 fn local_claim_plan(pod: &Pod, volume: &Volume, persistent: &PersistentVolume) -> Option<Plan> {
-    let source = volume.persistent_volume_claim.as_ref()?;
     let host = persistent.spec.as_ref()?.host_path.as_ref()?;
     let provisioner = persistent
         .metadata
         .annotations
         .as_ref()?
         .get(PROVISIONED_BY)?;
-    let annotations = pod.metadata.annotations.as_ref();
+    if provisioner != LOCAL_PATH_PROVISIONER {
+        return None;
+    }
 
-    (provisioner == LOCAL_PATH_PROVISIONER).then(|| Plan::LocalClaim {
-        path: host.path.clone(),
+    let path = host.path.clone();
+    let Some(source) = &volume.persistent_volume_claim else {
+        return Some(Plan::EphemeralClaim { path });
+    };
+    let annotations = pod.metadata.annotations.as_ref();
+    Some(Plan::LocalClaim {
+        path,
         namespace: pod.metadata.namespace.clone().unwrap_or_default(),
         claim: source.claim_name.clone(),
         read_only: source.read_only == Some(true),

@@ -9,6 +9,7 @@ mod devices;
 mod disks;
 mod env_files;
 mod eviction;
+mod fs_group;
 pub mod hooks;
 mod image;
 mod logs;

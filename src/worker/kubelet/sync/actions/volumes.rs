@@ -206,6 +206,7 @@ impl Worker {
         }
         let mounting = Box::pin(self.mount_drivers_volumes(&pod, &plans));
         let drivers_volumes = mounting.await?;
+        let group_directories = super::fs_group::directories(&plans);
         let on_disk = self.ctx.dirs.volumes(&self.uid);
         let in_memory = self.ctx.dirs.volumes_in_memory(&self.uid);
         let ownership = Ownership::of(&pod);
@@ -230,6 +231,9 @@ impl Worker {
             Ok(paths)
         });
         let places = creating.await.unwrap_or_else(|e| Err(Failure::of_all(e)))?;
+        // Last, so that the retries for another volume do not repeat it.
+        Box::pin(self.apply_fs_group(&pod, group_directories)).await?;
+
         let watched = self.ctx.watched.clone();
         self.volume_updates
             .volumes_created(&self.pod, places, &versions, &watched);
