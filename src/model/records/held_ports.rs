@@ -12,6 +12,12 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 /// - Section: Names that Coracle sets
 pub const HELD_PORTS: &str = "coracle.dev/held-ports";
 
+/// The ports in `coracle.dev/held-ports` also answer on each node's `127.0.0.1`. The namespace must allow the host's network.
+/// - On: Service
+/// - Set by: The leader
+/// - Section: Names that Coracle sets
+pub const ON_LOOPBACK: &str = "coracle.dev/on-loopback";
+
 /// Where the node's ingress listens, separated by commas. Without it, that is `[::]:80,[::]:443`.
 /// - On: Node
 /// - Set by: That node, if it is a server

@@ -83,7 +83,7 @@ pub fn chains(config: &NetworkConfig) -> [Chain; 5] {
     // Packets from the node's loopback address need another source, or pods could not answer them.
     let leaving = Chain::base("port-leaving", "type nat hook postrouting priority srcnat")
         .rule(format!("oifgroup {links} ip saddr 127.0.0.0/8 masquerade"));
-    // Links of pods with host ports accept loopback addresses (`route_localnet`). Pods must not use that to reach
+    // Links of pods accept loopback addresses (`route_localnet`). Pods must not use that to reach
     // services that listen on the node's loopback only. Answers are not dropped: they are translated back to loopback
     // addresses later.
     let guard = Chain::base("port-guard", "type filter hook prerouting priority raw")

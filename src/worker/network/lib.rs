@@ -360,7 +360,6 @@ impl Network {
             gateway: Address::new(self.gateway(), self.config.cluster_cidr6),
             group: self.config.pod_link_group(),
             mtu: self.mtu.load(Ordering::Relaxed),
-            has_ports: !ports.is_empty(),
         };
         self.connect(&veth, namespace.clone()).await?;
         let link = (veth, namespace);
@@ -387,7 +386,7 @@ impl Network {
         self.leases().set_forwarder(pod_uid, forwarder)
     }
 
-    /// Makes an attached pod a Compose service: DNS answers it by its networks, and the node's loopback can reach its ports.
+    /// Makes an attached pod a Compose service: DNS answers it by its networks.
     pub async fn attach_service(
         &self,
         pod_uid: &str,
@@ -395,27 +394,16 @@ impl Network {
         resolver: IpAddr,
     ) -> Result<(), NetworkError> {
         self.leases().set_asker(pod_uid, asker)?;
-        let link = self
-            .asked()
-            .links
-            .get_mut(pod_uid)
-            .map(|(veth, namespace)| {
-                veth.has_ports = true;
-                (veth.host_link.clone(), namespace.clone())
-            });
-        let (Some((host_link, namespace)), IpAddr::V4(resolver)) = (link, resolver) else {
+        let link = self.asked().links.get(pod_uid).cloned();
+        let (Some((_, namespace)), IpAddr::V4(resolver)) = (link, resolver) else {
             return Ok(());
         };
-        sysctl::allow_loopback_routing(&host_link)?;
         docker_resolver::ensure(namespace, resolver).await
     }
 
     async fn connect(&self, veth: &Veth, namespace: Arc<File>) -> Result<(), NetworkError> {
         veth.ensure(&self.netlink, namespace).await?;
-        if veth.has_ports {
-            sysctl::allow_loopback_routing(&veth.host_link)?;
-        }
-        Ok(())
+        sysctl::allow_loopback_routing(&veth.host_link)
     }
 
     /// Removes the pod's link and frees its address. Succeeds if the pod is not attached.

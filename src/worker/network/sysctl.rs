@@ -76,7 +76,7 @@ pub fn keep_router_advertisements(dir: &Path) -> Result<(), NetworkError> {
     Ok(())
 }
 
-/// Allows packets with loopback addresses on the pod's link (`route_localnet`), so that the node can reach host ports
+/// Allows packets with loopback addresses on the link (`route_localnet`), so that the node can reach host ports and Services
 /// on its loopback address. The setting disappears with the link.
 pub fn allow_loopback_routing(link: &str) -> Result<(), NetworkError> {
     write(&path(&format!("net/ipv4/conf/{link}/route_localnet")), "1")

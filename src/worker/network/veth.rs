@@ -32,8 +32,6 @@ pub struct Veth {
     pub mtu: u32,
     /// Link group of this node's pods.
     pub group: u32,
-    /// Whether host ports are forwarded to the pod.
-    pub has_ports: bool,
 }
 
 /// Name of the host's end: 12 bytes of the 15 that Linux allows.

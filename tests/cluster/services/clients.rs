@@ -129,8 +129,12 @@ pub fn request_command(address: SocketAddr) -> String {
 }
 
 pub fn from_node(lab: &Lab, address: SocketAddr) -> Answer {
+    from_nth_node(lab, 0, address)
+}
+
+pub fn from_nth_node(lab: &Lab, node: usize, address: SocketAddr) -> Answer {
     let response = run(lab
-        .command_in(0, "sh")
+        .command_in(node, "sh")
         .args(["-c", &request_command(address)]));
     parse_answer(&response.stdout)
 }

@@ -1,9 +1,12 @@
 //! Without an address pool, Services of type `LoadBalancer` share the ports of the nodes' addresses.
 
-use super::clients::{await_servers, diagnostics, from_outside, import_busybox, servers};
+use super::clients::{
+    await_answer, await_servers, diagnostics, from_nth_node, from_outside, import_busybox,
+    node_port, servers,
+};
 use crate::common::eventually;
 use crate::lab::Lab;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 const FROZEN_ANNOTATIONS: &str = r"
 apiVersion: admissionregistration.k8s.io/v1
@@ -53,6 +56,15 @@ pub fn contested() {
     let is_reported = |text: &str| server.coracle(&["status"]).stdout.contains(text);
     publish(&lab, "older", 8081);
     publish(&lab, "holder", 8080);
+
+    // The pod is on one node, so the other one goes through the overlay.
+    for port in [8080, node_port(server, "holder")] {
+        let at = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port);
+        for node in 0..lab.nodes.len() {
+            let target = format!("{at} on node {node}");
+            await_answer(&lab, &target, || from_nth_node(&lab, node, at));
+        }
+    }
 
     change_port(&lab, "older", 8080);
     assert!(eventually(|| is_reported("Service default/holder")));

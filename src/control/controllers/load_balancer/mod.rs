@@ -26,14 +26,16 @@ use coracle_client::recorder;
 use coracle_records::annotations::{
     ANNOUNCED_BY, API_ADDRESS_CLASS, OTHER_LOAD_BALANCER, STANDBYS,
 };
-use coracle_records::held_ports::{HELD_PORTS, IngressPorts, Port};
+use coracle_records::held_ports::{HELD_PORTS, IngressPorts, ON_LOOPBACK, Port};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
 pub use coracle_object::address_pool::{POOL, POOL_KEY};
 pub use rivals::Rivals;
+
+const POD_SECURITY_LEVEL: &str = "pod-security.kubernetes.io/enforce";
 
 pub struct LoadBalancers;
 
@@ -64,6 +66,12 @@ impl Controller for LoadBalancers {
             Change::Service(diff) => diff.key().into_iter().collect(),
             Change::Pool(_) => all_services(state).collect(),
             Change::Node(diff) if has_changed(diff) => all_services(state).collect(),
+            Change::Namespace(diff)
+                if allows_host_network(diff.old.as_deref())
+                    != allows_host_network(diff.new.as_deref()) =>
+            {
+                all_services(state).collect()
+            }
             Change::Slice(diff) => {
                 let slices = [&diff.old, &diff.new].into_iter().flatten();
                 let names = slices.filter_map(|slice| {
@@ -96,7 +104,7 @@ impl Controller for LoadBalancers {
             && addresses::are_left_to_others(state)
         {
             return Plan::of(
-                annotations_patch(service, &[], None, None)
+                annotations_patch(state, service, &[], None, None)
                     .into_iter()
                     .collect(),
             );
@@ -104,7 +112,7 @@ impl Controller for LoadBalancers {
         if is_left_to_rival(service) {
             let rival = annotation(service, OTHER_LOAD_BALANCER);
             return Plan::of(
-                annotations_patch(service, &[], None, rival)
+                annotations_patch(state, service, &[], None, rival)
                     .into_iter()
                     .collect(),
             );
@@ -112,7 +120,7 @@ impl Controller for LoadBalancers {
         if rivals::may_give_way(service)
             && let Some(rival) = state.rivals.of(key)
         {
-            return give_way(service, rival);
+            return give_way(state, service, rival);
         }
 
         let mut actions = Vec::new();
@@ -143,6 +151,7 @@ impl Controller for LoadBalancers {
             (Vec::new(), Vec::new(), None)
         };
         actions.extend(annotations_patch(
+            state,
             service,
             &nodes,
             held_ports.as_deref(),
@@ -232,7 +241,7 @@ fn is_left_to_rival(service: &Service) -> bool {
         && annotation(service, OTHER_LOAD_BALANCER).is_some()
 }
 
-fn give_way(service: &Service, rival: &str) -> Plan {
+fn give_way(state: &ClusterState, service: &Service, rival: &str) -> Plan {
     let target = Target::of::<Service>(&service.metadata);
     let message = format!(
         "Another load balancer ({rival}) manages the address, so the built-in one gives way"
@@ -243,12 +252,29 @@ fn give_way(service: &Service, rival: &str) -> Plan {
         "OtherLoadBalancer",
         message,
     );
-    let patch = annotations_patch(service, &[], None, Some(rival));
+    let patch = annotations_patch(state, service, &[], None, Some(rival));
     Plan::of(patch.into_iter().chain([event]).collect())
+}
+
+fn allows_host_network(namespace: Option<&Namespace>) -> bool {
+    namespace.is_some_and(|namespace| {
+        let labels = namespace.metadata.labels.as_ref();
+        let level = labels.and_then(|labels| labels.get(POD_SECURITY_LEVEL));
+        level.is_none_or(|level| level == "privileged")
+    })
+}
+
+/// A host's program that is down leaves its loopback port free, and its clients would send their passwords there. Compose's
+/// Services have this rule in an annotation of their own.
+fn may_use_loopback(state: &ClusterState, service: &Service) -> bool {
+    let name = service.metadata.namespace.clone().unwrap_or_default();
+    let namespace = state.namespaces.get(&(String::new(), name));
+    !announcer::is_published(service) && allows_host_network(namespace.map(|found| &**found))
 }
 
 /// `nodes` are the announcer and its standbys.
 fn annotations_patch(
+    state: &ClusterState,
     service: &Service,
     nodes: &[String],
     held_ports: Option<&str>,
@@ -258,10 +284,12 @@ fn annotations_patch(
         .get(1..)
         .filter(|rest| !rest.is_empty())
         .map(|rest| rest.join(","));
+    let is_on_loopback = held_ports.is_some() && may_use_loopback(state, service);
     let desired = [
         (ANNOUNCED_BY, nodes.first().map(String::as_str)),
         (STANDBYS, standbys.as_deref()),
         (HELD_PORTS, held_ports),
+        (ON_LOOPBACK, is_on_loopback.then_some("true")),
         (OTHER_LOAD_BALANCER, rival),
     ];
 

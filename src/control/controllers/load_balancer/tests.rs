@@ -4,7 +4,7 @@ use crate::action::Action;
 use crate::cluster_state::ClusterState;
 use crate::runner::Controller;
 use coracle_records::annotations::{ANNOUNCED_BY, STANDBYS};
-use coracle_records::held_ports::{HELD_PORTS, INGRESS_LISTENERS};
+use coracle_records::held_ports::{HELD_PORTS, INGRESS_LISTENERS, ON_LOOPBACK};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -370,5 +370,31 @@ fn annotations_choose_and_share_addresses() {
             expected != "10.9.0.7" || announcer == Some(json!("b")),
             "{announcer:?}"
         );
+    }
+}
+
+#[test]
+fn ports_of_the_nodes_answer_on_loopback_if_the_namespace_allows_the_hosts_network() {
+    for (level, addresses, expected) in [
+        (None, None, true),
+        (Some("privileged"), None, true),
+        (Some("baseline"), None, false),
+        (None, Some("192.0.2.1/32"), false),
+    ] {
+        let labels = level.map(|level| json!({super::POD_SECURITY_LEVEL: level}));
+        let mut objects = vec![
+            json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a", "labels": labels}}),
+            node("n", "192.0.2.9", "True"),
+            service("s", 0, &json!({})),
+        ];
+        objects.extend(addresses.map(pool));
+        let state = ClusterState::of(&objects);
+
+        let key = ("a".to_owned(), "s".to_owned());
+        let plan = LoadBalancers.reconcile(&state, &key, Timestamp::UNIX_EPOCH);
+        let is_granted = plan.actions.iter().any(|action| {
+            matches!(action, Action::Patch { patch, .. } if patch["metadata"]["annotations"][ON_LOOPBACK] == "true")
+        });
+        assert_eq!(is_granted, expected, "{level:?} {addresses:?}");
     }
 }

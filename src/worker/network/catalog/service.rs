@@ -27,7 +27,7 @@ pub struct Service {
     pub memberships: Option<Box<Memberships>>,
     /// It has the published ports of a Compose service.
     pub is_published: bool,
-    /// Those also answer on `127.0.0.1`.
+    /// Its ports as a load balancer also answer on `127.0.0.1`.
     pub has_loopback: bool,
     pub kind: Kind,
     /// Empty for headless Services and `ExternalName`. The first is of the Service's primary family.
@@ -141,7 +141,7 @@ mod raw {
     use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS, ingress};
     use coracle_records::compose::ALIASES;
     use coracle_records::compose_network::{NETWORKS, PUBLISHED, WITHOUT_LOOPBACK};
-    use coracle_records::held_ports::{self, HELD_PORTS};
+    use coracle_records::held_ports::{self, HELD_PORTS, ON_LOOPBACK};
     use ipnet::IpNet;
     use serde::Deserialize;
     use std::collections::BTreeMap;
@@ -345,9 +345,10 @@ mod raw {
                     .get(NETWORKS)
                     .and_then(|text| serde_json::from_str(text).ok()),
                 is_published: annotations.contains_key(PUBLISHED),
-                has_loopback: annotations
-                    .get(PUBLISHED)
-                    .is_some_and(|value| value != WITHOUT_LOOPBACK),
+                has_loopback: match annotations.get(PUBLISHED) {
+                    Some(value) => value != WITHOUT_LOOPBACK,
+                    None => held.is_some() && annotations.contains_key(ON_LOOPBACK),
+                },
                 is_api_address: spec.load_balancer_class.as_deref() == Some(API_ADDRESS_CLASS),
                 is_ingress,
                 external_ips: addresses(spec.external_ips.iter().flatten()),

@@ -118,7 +118,6 @@ impl StandIn {
             gateway: Address::new(gateway, None),
             mtu: MTU_DEFAULT,
             group,
-            has_ports: false,
         };
         let created = veth.create(netlink, &namespace).await;
         created.map_err(|error| crate::netlink::netlink_error("make link", &link, error))?;

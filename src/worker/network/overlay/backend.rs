@@ -4,6 +4,7 @@
 use super::device::Device;
 use super::forwarding::ForwardingState;
 use super::kernel_vxlan::{self, VxlanEntries};
+use super::loopback;
 use super::path_mtu::{NodePath, PathMtus};
 use super::routes::{Routes, routes_for};
 use super::{Inner, Mode, Overlay, Range, fast_path};
@@ -35,6 +36,7 @@ impl OverlayBackend {
         let config = &inner.config;
         let Some(device) = device else {
             kernel_vxlan::ensure(config).await?;
+            loopback::ensure(config).await?;
             return Ok(OverlayBackend::Vxlan(VxlanEntries::open(inner).await?));
         };
         let attached = device.attach(&config.device);
@@ -42,6 +44,7 @@ impl OverlayBackend {
             name: config.device.clone(),
             cause,
         })?;
+        loopback::ensure(config).await?;
         let routes = Routes::open(&config.device, &config.own, config.mtu);
         Ok(OverlayBackend::Quic(routes.await?))
     }
@@ -183,6 +186,7 @@ impl HostStateOwner for Overlay {
         let fast_path = self.inner.fast_path().clone();
         let chains = chains
             .into_iter()
+            .chain([loopback::guard(config)])
             .chain(fast_path.as_ref().map(|_| fast_path::chain(config)));
         let chains = chains.map(|chain| chain.resource(&config.table));
         let setting = fast_path.as_ref().map(|_| HostResource::Setting {

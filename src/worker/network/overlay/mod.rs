@@ -19,6 +19,7 @@ mod fast_path;
 mod forwarding;
 mod inbound;
 mod kernel_vxlan;
+mod loopback;
 mod mode;
 mod mtu_trial;
 mod offload;

@@ -82,7 +82,12 @@ pub fn chains(config: &ProxyConfig) -> Vec<Chain> {
     }
     vec![
         before.rule("jump svc-ways"),
-        Chain::base("svc-out", "type nat hook output priority -100").rule("jump svc-ways"),
+        Chain::base("svc-out", "type nat hook output priority -100")
+            .rule("ip daddr 127.0.0.0/8 return")
+            .rule("jump svc-ways"),
+        // Runs after the host ports, which keep a loopback port as the host's programs do.
+        Chain::base("svc-loopback", "type nat hook output priority -80")
+            .rule("ip daddr 127.0.0.0/8 jump svc-ways"),
         dispatch,
         back.rule("masquerade"),
         unknown,

@@ -5,6 +5,7 @@
 //!
 //! Rules avoid sets and maps in braces: the kernel searches all sets of the table for each one that it adds or lists.
 
+use super::loopback::{self, Reach};
 use super::names::ServicePort;
 use super::targets::{Scope, Target, targets};
 use super::{MASQUERADE, ProxyConfig, is_proxied};
@@ -55,7 +56,11 @@ impl Chains {
         if everywhere.is_empty() {
             return;
         }
-        let here = if service.internal_local || service.external_local || service.is_published {
+        let needs_local_chain = service.internal_local
+            || service.external_local
+            || service.is_published
+            || loopback::reach(service, port, config) == Some(Reach::Node);
+        let here = if needs_local_chain {
             targets(service, port, family, Scope::Node(config))
         } else {
             Vec::new()

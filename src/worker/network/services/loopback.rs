@@ -1,7 +1,10 @@
-//! Which published ports of Compose services answer on `127.0.0.1`: all that no program of the host has there.
+//! Which node ports and load balancers' ports answer on `127.0.0.1`: all that no program of the host has there.
 
-use crate::catalog::{Port, Protocol, ServiceEndpoints, View};
+use super::ProxyConfig;
+use super::targets::{Scope, targets};
+use crate::catalog::{Kind, Port, Protocol, ServiceEndpoints, View};
 use crate::port_checks::host_listeners;
+use coracle_object::ip_family::IpFamily;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -14,29 +17,54 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub type Ports = BTreeSet<(Protocol, u16)>;
 
+/// The endpoints that get the connections from `127.0.0.1`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    Cluster,
+    Node,
+}
+
 pub fn is_used(view: &View) -> bool {
-    view.services().iter().any(|service| service.has_loopback)
+    wanted(view).next().is_some()
 }
 
-/// The number under which the port is published.
-pub fn number(service: &ServiceEndpoints, port: &Port) -> Option<u16> {
-    let number = match service.kind {
-        crate::catalog::Kind::LoadBalancer => port.is_granted.then_some(port.port),
-        _ => port.node_port,
-    };
-    number.filter(|number| service.has_loopback && !RESERVED.contains(number))
+fn wanted(view: &View) -> impl Iterator<Item = (Protocol, u16)> {
+    view.services().iter().flat_map(|service| {
+        let ports = service.ports.iter();
+        ports.flat_map(|port| numbers(service, port).map(|number| (port.protocol, number)))
+    })
 }
 
-/// The published ports that stay with the host. All do if its sockets cannot be read.
+/// The numbers under which the port answers.
+pub fn numbers(service: &ServiceEndpoints, port: &Port) -> impl Iterator<Item = u16> {
+    let is_balanced = service.kind == Kind::LoadBalancer && service.has_loopback && port.is_granted;
+    let numbers = [is_balanced.then_some(port.port), port.node_port];
+
+    // The ingress listens there itself.
+    let is_served = move |number: &u16| !service.is_ingress && !RESERVED.contains(number);
+    numbers.into_iter().flatten().filter(is_served)
+}
+
+/// Only the links of pods and of the overlay route loopback addresses. On the LAN's link, that would open the host's own
+/// loopback ports to the neighbours, so endpoints there are out of reach.
+pub fn reach(service: &ServiceEndpoints, port: &Port, config: &ProxyConfig) -> Option<Reach> {
+    numbers(service, port).next()?;
+
+    let is_pod = |address: &IpAddr| config.pods.iter().any(|pods| pods.contains(address));
+    let everywhere = targets(service, port, IpFamily::V4, Scope::Cluster(config));
+    let are_pods = !everywhere.is_empty() && everywhere.iter().all(|(address, _)| is_pod(address));
+    // As under Docker, a Compose service answers only on its own board.
+    if are_pods && !service.is_published {
+        return Some(Reach::Cluster);
+    }
+
+    let here = targets(service, port, IpFamily::V4, Scope::Node(config));
+    (!here.is_empty()).then_some(Reach::Node)
+}
+
+/// The ports that stay with the host. All do if its sockets cannot be read.
 pub fn taken(view: &View) -> Ports {
-    let services = view.services().iter();
-    let ports = services.flat_map(|service| {
-        service
-            .ports
-            .iter()
-            .filter_map(|port| Some((port.protocol, number(service, port)?)))
-    });
-    let mut ports: Ports = ports.collect();
+    let mut ports: Ports = wanted(view).collect();
     if ports.is_empty() {
         return ports;
     }
@@ -51,7 +79,7 @@ pub fn taken(view: &View) -> Ports {
             })
         }),
         Err(error) => tracing::warn!(
-            "published ports do not answer on localhost, because the host's sockets cannot be read: {error}"
+            "Services do not answer on localhost, because the host's sockets cannot be read: {error}"
         ),
     }
     ports

@@ -1,9 +1,10 @@
 //! Elements of the nftables maps that packets are looked up in: Services' addresses and node ports, with their chains.
 //! Pure.
 
+use super::loopback::{self, Reach};
 use super::names::ServicePort;
 use super::targets::{Scope, targets};
-use super::{ProxyConfig, is_proxied, loopback};
+use super::{ProxyConfig, is_proxied};
 use crate::catalog::View;
 use crate::family::FamilySyntax;
 use coracle_object::ip_family::IpFamily;
@@ -78,19 +79,8 @@ fn add_port(elements: &mut Elements, service_port: ServicePort, config: &ProxyCo
             at(address, &outside);
         }
     }
-    if let Some(published) =
-        loopback::number(service, port).filter(|_| is_published_here && family == IpFamily::V4)
-        && !config
-            .host_loopback_ports
-            .contains(&(port.protocol, published))
-    {
-        let place = (
-            format!("svc-ways{digit}"),
-            format!("{} . {protocol} . {published}", loopback::ADDRESS),
-        );
-        elements
-            .entry(place)
-            .or_insert_with(|| format!("goto {}", service_port.local_chain()));
+    if family == IpFamily::V4 {
+        add_loopback(elements, service_port, config);
     }
     // A node port exists for each family of the Service.
     let has_family = service.cluster_ips.iter().any(|ip| is_of(&ip));
@@ -108,6 +98,25 @@ fn add_port(elements: &mut Elements, service_port: ServicePort, config: &ProxyCo
             elements.insert((format!("svc-guests{digit}"), key), String::new());
         }
         elements.insert((format!("svc-guarded{digit}"), key), String::new());
+    }
+}
+
+fn add_loopback(elements: &mut Elements, service_port: ServicePort, config: &ProxyConfig) {
+    let ServicePort { service, port, .. } = service_port;
+    let chain = match loopback::reach(service, port, config) {
+        Some(Reach::Cluster) => service_port.cluster_chain(),
+        Some(Reach::Node) => service_port.local_chain(),
+        None => return,
+    };
+
+    let taken = &config.host_loopback_ports;
+    let is_free = |number: &u16| !taken.contains(&(port.protocol, *number));
+    for number in loopback::numbers(service, port).filter(is_free) {
+        let protocol = port.protocol.name();
+        let key = format!("{} . {protocol} . {number}", loopback::ADDRESS);
+        elements
+            .entry(("svc-ways4".to_owned(), key))
+            .or_insert_with(|| format!("goto {chain}"));
     }
 }
 

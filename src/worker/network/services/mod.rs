@@ -67,7 +67,7 @@ pub struct ProxyConfig {
     pub services: Vec<IpNet>,
     /// The cluster's DNS address, which is on every node's bridge.
     pub dns_address: Ipv4Addr,
-    /// The published ports of Compose services on which a program of the host answers at `127.0.0.1`. The proxy updates it.
+    /// The Services' ports on which a program of the host answers at `127.0.0.1`. The proxy updates it.
     pub host_loopback_ports: loopback::Ports,
 }
 

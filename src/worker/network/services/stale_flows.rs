@@ -34,8 +34,8 @@ impl UdpTargets {
                 let external = service.external_ips.iter().chain(balanced);
                 let addresses = service.cluster_ips.iter().chain(external);
                 let keys = addresses.map(|address| (Some(*address), port.port));
-                let local =
-                    loopback::number(service, port).map(|number| (Some(loopback::ADDRESS), number));
+                let local = loopback::numbers(service, port)
+                    .map(|number| (Some(loopback::ADDRESS), number));
                 for key in keys
                     .chain(local)
                     .chain(port.node_port.map(|number| (None, number)))

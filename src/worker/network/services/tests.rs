@@ -3,7 +3,7 @@ use super::*;
 use crate::catalog::{Service, Slice, View};
 use crate::conntrack::{Flow, UDP};
 use coracle_records::compose_network::PUBLISHED;
-use coracle_records::held_ports::HELD_PORTS;
+use coracle_records::held_ports::{HELD_PORTS, ON_LOOPBACK};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -241,5 +241,45 @@ fn a_published_port_keeps_its_client_and_leaves_the_hosts_loopback_ports_alone()
         script("here", 6443, &[]),
     ] {
         assert!(!script.contains("127.0.0.1"), "{script}");
+    }
+}
+
+#[test]
+fn node_ports_and_granted_ports_answer_on_loopback() {
+    let (pod, local_host, remote_host) = (
+        ("10.42.1.5", "there", "rs"),
+        ("192.168.7.1", "here", "rs"),
+        ("192.168.7.2", "there", "rs"),
+    );
+    let held = json!({HELD_PORTS: "80/TCP"});
+    let granted = json!({HELD_PORTS: "80/TCP", ON_LOOPBACK: "true"});
+
+    for (annotations, endpoints, expected) in [
+        (&granted, &[pod][..], "30080 svc-all4, 80 svc-all4"),
+        (&held, &[pod], "30080 svc-all4"),
+        (&json!({ON_LOOPBACK: "true"}), &[pod], "30080 svc-all4"),
+        (&held, &[local_host, remote_host], "30080 svc-local4"),
+        (&granted, &[remote_host], ""),
+        (&granted, &[], ""),
+    ] {
+        let settings = json!({
+            "metadata": {"namespace": "n", "name": "web", "annotations": annotations},
+            "spec": {"type": "LoadBalancer", "clusterIP": "10.43.0.9", "ports": [{"port": 80, "nodePort": 30080}]},
+        });
+        let view = View::new([Arc::new(ServiceEndpoints {
+            service: Arc::new(serde_json::from_value(settings).unwrap()),
+            slices: service(json!({}), endpoints).slices.clone(),
+        })]);
+
+        let script = update(&View::default(), &view, &config()).unwrap();
+        let mut found = Vec::new();
+        for ((_, key), verdict) in map_elements::map_elements(&view, &config()) {
+            if let Some(number) = key.strip_prefix("127.0.0.1 . tcp . ") {
+                let chain = verdict.strip_prefix("goto ").unwrap();
+                assert!(script.contains(&format!("add chain inet t {chain}")));
+                found.push(format!("{number} {}", chain.replace("-n/web/80/tcp", "")));
+            }
+        }
+        assert_eq!(found.join(", "), expected, "{annotations} {endpoints:?}");
     }
 }

@@ -10,7 +10,7 @@ use coracle_object::json_fields::{Fields, FieldsMut, boolean, integer, list, tex
 use coracle_object::pod::is_finished;
 use coracle_object::selector::LabelSelector;
 use coracle_records::annotations::ingress;
-use coracle_records::held_ports::{HELD_PORTS, INGRESS_ADVICE, IngressPorts, Port};
+use coracle_records::held_ports::{HELD_PORTS, INGRESS_ADVICE, IngressPorts, ON_LOOPBACK, Port};
 use coracle_store::{Key, Store};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -22,16 +22,25 @@ const SERVICE_PORTS: [i32; 2] = [80, 443];
 
 /// A copy of a Service must not inherit its ports, and `kubectl replace` must not lose them. `before` is null for a new one.
 pub fn keep_record(call: &Call<'_>, before: &Value, service: &mut Value) {
-    let path = ["metadata", "annotations", HELD_PORTS];
+    if call.is_in_process && !before.is_null() {
+        return;
+    }
+    for name in [HELD_PORTS, ON_LOOPBACK] {
+        keep_annotation(name, before, service);
+    }
+}
+
+fn keep_annotation(name: &str, before: &Value, service: &mut Value) {
+    let path = ["metadata", "annotations", name];
     let record = before.field(path);
-    if service.field(path) == record || (call.is_in_process && !before.is_null()) {
+    if service.field(path) == record {
         return;
     }
 
     if !record.is_null() {
         service.set(path, record.clone());
     } else if let Value::Object(annotations) = service.field_mut(["metadata", "annotations"]) {
-        annotations.shift_remove(HELD_PORTS);
+        annotations.shift_remove(name);
     }
 }
 

@@ -344,13 +344,18 @@ async fn newcomers_do_not_get_the_ports_of_the_ingress() {
     let services = "/api/v1/namespaces/default/services";
     let create = format!("POST {services}");
     let external = |name: &str, address: &str, port: u16| {
-        json!({"metadata": {"name": name, "annotations": {"coracle.dev/held-ports": "80/TCP"}},
+        json!({"metadata": {"name": name, "annotations": {"coracle.dev/held-ports": "80/TCP", "coracle.dev/on-loopback": "true"}},
             "spec": {"externalIPs": [address], "ports": [{"port": port}]}})
     };
     let earlier = server
         .request_ok(&create, external("earlier", "192.0.2.1", 80))
         .await;
-    assert!(!earlier.to_string().contains("80/TCP"), "{earlier}");
+    assert!(
+        earlier["metadata"]["annotations"]
+            .as_object()
+            .is_none_or(serde_json::Map::is_empty),
+        "{earlier}"
+    );
 
     let node = json!({"metadata": {"name": "n", "annotations": {"coracle.dev/ingress": "true"}},
         "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
