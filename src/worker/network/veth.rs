@@ -33,8 +33,6 @@ pub struct Veth {
     pub mtu: u32,
     /// Link group of this node's pods.
     pub group: u32,
-    /// Whether host ports are forwarded to the pod.
-    pub has_ports: bool,
     /// More addresses of the pod's end, which never appear on the link.
     pub fixed: Vec<Ipv4Addr>,
 }

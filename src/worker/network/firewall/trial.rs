@@ -118,7 +118,6 @@ impl StandIn {
             gateway: Address::new(gateway, None),
             mtu: MTU_DEFAULT,
             group,
-            has_ports: false,
             fixed: Vec::new(),
         };
         let created = veth.create(netlink, &namespace).await;
