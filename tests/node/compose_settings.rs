@@ -9,6 +9,7 @@ use tempfile::TempDir;
 
 tests![
     protections_are_obeyed,
+    process_one_and_hooks_belong_to_the_service,
     what_the_node_rejects_stops_no_container,
     only_secrets_have_the_variables_of_commands,
     a_corrected_mount_asks_before_files_are_lost,
@@ -72,7 +73,7 @@ fn protections_are_obeyed() {
             "command": ["sh", "-c", "echo private; touch /tmp/said; exec sleep 3600"],
         },
         "vpn": {"dns": "127.0.0.1", "sysctls": ["net.ipv4.conf.all.src_valid_mark=1"]},
-        "board": {"network_mode": "host", "hostname": "plex"},
+        "board": {"network_mode": "host", "hostname": "plex", "mem_limit": "64m"},
     });
     let project = Project::start("compose-protections", services);
 
@@ -90,6 +91,12 @@ fn protections_are_obeyed() {
     assert_eq!(project.run(&["logs", "alone"]).must().stdout, "");
     assert_eq!(project.output("board", "hostname"), "plex\n");
 
+    // As much swap as memory. On v1 the figure has both, and is the least of the cgroup's and its parents'.
+    let script = "cd /sys/fs/cgroup; cat memory.swap.max memory.oom.group || grep hierarchical_memsw memory/memory.stat";
+    let swap = project.output("board", script);
+    let expected = ["67108864\n0\n", "hierarchical_memsw_limit 134217728\n"];
+    assert!(expected.contains(&swap.as_str()), "{swap}");
+
     assert_eq!(
         project.output("vpn", "cat /proc/sys/net/ipv4/conf/all/src_valid_mark"),
         "1\n"
@@ -102,6 +109,45 @@ fn protections_are_obeyed() {
     let before = refused();
     look_up("printer.example.").must_fail_with("SERVFAIL");
     assert_ne!(refused(), before);
+    project.remove();
+}
+
+fn process_one_and_hooks_belong_to_the_service() {
+    let report =
+        "echo $$(id -u) $$PWD $$WORD $$(ip link set lo mtu 9000 && echo privileged) >> /run/hooks";
+    let hooks = json!([
+        {"command": ["sh", "-c", report]},
+        {"command": ["sh", "-c", report], "user": "root", "privileged": true, "working_dir": "/etc", "environment": {"WORD": "own"}},
+    ]);
+    let service = json!({
+        "init": true, "user": "1000:20", "read_only": true, "environment": {"WORD": "shared"},
+        "tmpfs": ["/run:uid=1000,gid=20,mode=750"], "post_start": hooks,
+        "command": ["sh", "-c", "trap 'echo reloaded' HUP; trap 'exit 7' TERM; echo begun; while :; do sleep 0.1; done"],
+    });
+    let project = Project::start("compose-init", json!({"app": service}));
+    let logs = || project.run(&["logs", "app"]);
+
+    assert_eq!(
+        project.output("app", "stat -c '%u %g %a' /run; cat /run/hooks"),
+        "1000 20 750\n1000 / shared\n0 /etc own privileged\n"
+    );
+    let script = "tr '\\0' '\\n' < /proc/1/environ | grep WORD; awk '/docker-init/ {print substr($4, 1, 2)}' /proc/mounts";
+    assert_eq!(project.output("app", script), "WORD=shared\nro\n");
+
+    wait_for_output(logs, &["begun"]);
+    project.output("app", "echo job > /proc/1/fd/1; kill -HUP 1");
+    wait_for_output(logs, &["job", "reloaded"]);
+
+    // A zombie would keep its directory.
+    let orphan = project.output("app", "sleep 3600 > /dev/null 2>&1 & echo $!");
+    let orphan = orphan.trim();
+    project.output("app", &format!("kill {orphan}"));
+    let script = format!("test -e /proc/{orphan} || echo reaped");
+    wait_for_output(|| project.shell("app", &script), &["reaped"]);
+
+    // The container may end before this command does.
+    project.shell("app", "kill 1");
+    wait_for_output(|| project.run(&["ps", "-a"]), &["Exited (7)"]);
     project.remove();
 }
 

@@ -128,6 +128,7 @@ impl Node {
             is_volatile: false,
             groups: Vec::new(),
             rlimits: Vec::new(),
+            memory: Default::default(),
         }
     }
 

@@ -40,6 +40,7 @@ use coracle_kubectl::verbs::{
     scale, set, taint, top, wait,
 };
 use coracle_kubectl::{Outcome, connect, error, terminal};
+use coracle_runtime::container_init;
 use coracle_upgrade::cluster::STEP_VERB;
 use coracle_upgrade::stamp::Stamp;
 use std::error::Error;
@@ -232,6 +233,14 @@ struct DoctorArgs {
 
 /// Parses the command line, runs the verb and prints its error.
 pub fn main(source: Source) -> ExitCode {
+    let mut arguments = std::env::args_os();
+    if arguments
+        .next()
+        .is_some_and(|name| name == container_init::PATH)
+    {
+        return container_init::main(arguments);
+    }
+
     coracle_api::SOURCE.get_or_init(|| match Stamp::own() {
         Stamp { commit: "", .. } => source,
         Stamp {
@@ -239,8 +248,7 @@ pub fn main(source: Source) -> ExitCode {
         } => Source { commit, tree_state },
     });
     coracle_containment::install_panic_hook();
-    let mut arguments = std::env::args_os();
-    let verb = arguments.nth(1);
+    let verb = arguments.next();
     if verb
         .as_deref()
         .is_some_and(coracle_upgrade::node::guard::is_guard)

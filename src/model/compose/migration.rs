@@ -103,12 +103,16 @@ fn basic(template: &Value, secrets: &[&Value]) -> Value {
     let checksum = template
         .field(["metadata", "annotations", CHECKSUM])
         .as_str();
+    let options = template_options(template);
     let annotations = json!({
-        POD_OPTIONS: template_options(template).basic(),
+        POD_OPTIONS: options.basic(),
         CHECKSUM: checksum.and_then(|all| all.split('.').next()),
     });
     basic.set(["metadata", "annotations"], annotations);
 
+    if options.containers.values().any(|own| own.has_init) {
+        basic.set(["spec", "shareProcessNamespace"], true);
+    }
     basic.set(["spec", "nodeSelector", ARCHITECTURE], Value::Null);
     if template.field(["spec", "hostNetwork"]) != true {
         basic.set(["spec", "dnsPolicy"], Value::Null);

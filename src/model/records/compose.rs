@@ -153,6 +153,11 @@ impl PodOptions {
             container.oom_score_adj = None;
             container.keeps_no_log = false;
             container.has_secret_exec = false;
+            container.has_init = false;
+            container.swap_bytes = None;
+            container.tmpfs_owners.clear();
+            container.post_start.clear();
+            container.pre_stop.clear();
         }
         for dependency in &mut basic.depends_on {
             if std::mem::take(&mut dependency.is_optional) {
@@ -195,6 +200,21 @@ pub struct ContainerOptions {
     pub pids_max: Option<u32>,
     #[serde(skip_serializing_if = "is_default")]
     pub oom_score_adj: Option<i32>,
+    /// The swap that it may use besides its memory limit; -1 means any amount. `None`: as much as that limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub swap_bytes: Option<i64>,
+    /// `init: true`. Process 1 starts the command, forwards signals to it and reaps orphans.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_init: bool,
+    /// These run one after the other, instead of the command of the container's `postStart` hook.
+    #[serde(skip_serializing_if = "is_default")]
+    pub post_start: Vec<Hook>,
+    /// The same for `preStop`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pre_stop: Vec<Hook>,
+    /// By the name of an `emptyDir` volume in memory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tmpfs_owners: BTreeMap<String, Owner>,
     /// `logging: {driver: none}`. Only attached clients get the output.
     #[serde(skip_serializing_if = "is_default")]
     pub keeps_no_log: bool,
@@ -211,6 +231,30 @@ pub struct ContainerOptions {
     pub image_volumes: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub seeds: Vec<Seed>,
+}
+
+impl ContainerOptions {
+    pub fn hooks(&self) -> impl Iterator<Item = &Hook> {
+        self.post_start.iter().chain(&self.pre_stop)
+    }
+}
+
+/// A command that runs in the container. A word or variable may be `$(NAME)`, with a name that has [`WORD_PREFIX`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Hook {
+    pub command: Vec<String>,
+    /// `USER[:GROUP]`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub user: Option<String>,
+    /// It has all capabilities.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_privileged: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub working_dir: Option<String>,
+    /// `NAME=value` sets a variable, and `NAME` removes it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub environment: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

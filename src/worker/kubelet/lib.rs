@@ -100,7 +100,7 @@ pub use containers::cgroups::top_pod_cgroups;
 pub use host::devices::{DeviceFlag, Devices};
 pub use host::ips::NodeIps;
 pub use host::power_status::{FIRMWARE_FILE, PowerStatus, Sensors};
-pub use host::settings::{Flags as EvictionFlags, Settings};
+pub use host::settings::{Flags as EvictionFlags, Settings, SwapBehavior};
 pub use node::conditions::{SHUTDOWN_MESSAGE, fault_conditions};
 pub use node::lease::Heartbeat;
 pub use resources::imported_images::ImageCopy;
@@ -225,6 +225,7 @@ impl Kubelet {
         let eviction_parts = resources::eviction::EvictionDeps {
             deleted_claims: deleted_claims.clone(),
             release_reserve: parts.release_reserve,
+            runtime: parts.runtime.clone(),
             pods: pods.clone(),
             stats: stats.clone(),
             collector: collector.clone(),
@@ -246,6 +247,7 @@ impl Kubelet {
                 &config.settings.reserved,
             ),
             (config.settings.pod_pids_max > 0).then_some(config.settings.pod_pids_max),
+            config.settings.swap_behavior,
         ));
         let settings = Arc::new(config.settings);
         let (evictions, pressure) =

@@ -102,6 +102,21 @@ impl CgroupReader {
         Some(quota as f64 / period as f64)
     }
 
+    /// The anonymous memory that the limit of `cgroup` itself lets the kernel move to swap; `None` if it does not exist.
+    pub fn read_swappable_bytes(&mut self, cgroup: &str) -> Option<u64> {
+        let usage = self.read(cgroup)?;
+        let limit = if self.layout == Layout::Unified {
+            self.file("", cgroup, "memory.swap.max").and_then(number)
+        } else {
+            let with_swap = self.file("memory", cgroup, "memory.memsw.limit_in_bytes");
+            let both = with_swap.and_then(number).zip(usage.memory_limit_bytes);
+            both.map(|(total, memory)| total.saturating_sub(memory))
+        };
+
+        let room = limit.map_or(u64::MAX, |limit| limit.saturating_sub(usage.swap_bytes));
+        Some(usage.rss_bytes.min(room))
+    }
+
     /// The traffic of `cgroup` and its descendants, by the block device's `MAJOR:MINOR`.
     pub fn read_disk_traffic(&mut self, cgroup: &str) -> BTreeMap<String, DiskTraffic> {
         let mut traffic = BTreeMap::new();
@@ -438,5 +453,13 @@ mod tests {
             (1, 3, Some(1024))
         );
         assert_eq!(reader.read("c/absent"), None);
+
+        assert_eq!(reader.read_swappable_bytes("c/p"), Some(usage.rss_bytes));
+        write("memory/c/p/memory.limit_in_bytes", "900000000\n");
+        write("memory/c/p/memory.memsw.limit_in_bytes", "900005000\n");
+        assert_eq!(
+            reader.read_swappable_bytes("c/p"),
+            Some(5000 - usage.swap_bytes)
+        );
     }
 }

@@ -13,8 +13,8 @@ use super::protocol::{
 use super::removal::remove_dead_pod;
 use super::spawn::spawn_shim;
 use super::types::{
-    AttachSpec, ContainerSpec, ContainerState, ContainerStatus, ExecSpec, RunId, RuntimeConfig,
-    RuntimeError, RuntimeEvent, SandboxSpec, SandboxStatus,
+    AttachSpec, ContainerSpec, ContainerState, ContainerStatus, ExecOverrides, ExecSpec, RunId,
+    RuntimeConfig, RuntimeError, RuntimeEvent, SandboxSpec, SandboxStatus,
 };
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -364,7 +364,8 @@ impl Runtime {
         spec: &ExecSpec,
         user: Option<String>,
     ) -> Result<ExecSession, RuntimeError> {
-        self.start_exec(pod_uid, container, (spec, user), false)
+        let overrides = ExecOverrides::of_user(user);
+        self.start_exec(pod_uid, container, (spec, overrides), false)
             .await
     }
 
@@ -372,17 +373,17 @@ impl Runtime {
         &self,
         pod_uid: &str,
         container: &str,
-        (spec, user): (&ExecSpec, Option<String>),
+        command: (&ExecSpec, ExecOverrides),
         tethered: bool,
     ) -> Result<ExecSession, RuntimeError> {
         let socket = self.socket_path(pod_uid)?;
-        let pid = self.pid_for_terminal(pod_uid, container, spec).await;
+        let pid = self.pid_for_terminal(pod_uid, container, command.0).await;
 
         // Before the start, because a timeout may cancel it; and afterwards, because it may outlast the first sweep.
         let directory = self.config.run_dir.join(pod_uid);
         self.sweeper.schedule(&directory);
         let session =
-            ExecSession::start(&socket, pod_uid, container, (spec, user), (pid, tethered)).await;
+            ExecSession::start(&socket, pod_uid, container, command, (pid, tethered)).await;
         self.sweeper.schedule(&directory);
         session
     }
@@ -416,8 +417,9 @@ impl Runtime {
         pod_uid: &str,
         container: &str,
         spec: &ExecSpec,
+        overrides: ExecOverrides,
     ) -> Result<ExecSession, RuntimeError> {
-        self.start_exec(pod_uid, container, (spec, None), true)
+        self.start_exec(pod_uid, container, (spec, overrides), true)
             .await
     }
 

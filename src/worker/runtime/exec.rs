@@ -3,7 +3,7 @@
 use super::protocol::{FromShim, Request};
 use super::shim_stream::{Input, Output, ShimSession};
 use super::terminal::{self, Terminal};
-use super::types::{ExecSpec, RuntimeError};
+use super::types::{ExecOverrides, ExecSpec, RuntimeError};
 use nix::fcntl::OFlag;
 use std::fs::File;
 use std::io;
@@ -46,23 +46,12 @@ impl ExecSession {
         socket: &Path,
         pod_uid: &str,
         container: &str,
-        (spec, user): (&ExecSpec, Option<String>),
+        (spec, overrides): (&ExecSpec, ExecOverrides),
         (pid, tethered): (Option<i32>, bool),
     ) -> Result<ExecSession, RuntimeError> {
         let (ours, theirs) = create_streams(spec, pid)
             .map_err(|e| RuntimeError::Other(format!("exec: creating streams: {e}")))?;
-        let (name, spec) = (container.to_owned(), spec.clone());
-        let request = match user {
-            Some(user) => Request::ExecAs {
-                container: name,
-                spec,
-                user,
-            },
-            None => Request::Exec {
-                container: name,
-                spec,
-            },
-        };
+        let request = Request::exec(container.to_owned(), spec.clone(), overrides);
         let before = tethered.then_some(Request::Tether);
         let requests = before.into_iter().chain([request]);
         let shim = ShimSession::open(socket, pod_uid, container, requests, theirs).await?;

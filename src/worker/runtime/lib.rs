@@ -43,7 +43,8 @@ pub use mount_api::bind_read_only;
 pub use pause::Pause;
 pub use removal::remove_all;
 pub use shim::{
-    ContainerTrial, is_in_kernel_file_system, normalize, resolve_in_container, shim_main, try_pod,
+    ContainerTrial, container_init, is_in_kernel_file_system, normalize, resolve_in_container,
+    shim_main, try_pod,
 };
 pub use shim_stream::{Input, Output};
 pub use types::*;

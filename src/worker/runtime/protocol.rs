@@ -3,7 +3,7 @@
 //! postcard numbers variants and fields by position, and shims outlive upgrades and rollbacks: only add at the end.
 
 use super::types::{
-    AttachSpec, ContainerSpec, ContainerStatus, ExecSpec, Exit, RunId, SandboxSpec,
+    AttachSpec, ContainerSpec, ContainerStatus, ExecOverrides, ExecSpec, Exit, RunId, SandboxSpec,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::path::PathBuf;
@@ -84,6 +84,33 @@ pub enum Request {
         file: PathBuf,
         limit: Duration,
     },
+    /// `Exec` with other settings than the container's. Shims of 0.4.0 hang up.
+    ExecWith {
+        container: String,
+        spec: ExecSpec,
+        overrides: ExecOverrides,
+    },
+}
+
+impl Request {
+    /// The oldest of the requests that can say this, so that running shims understand it.
+    pub fn exec(container: String, spec: ExecSpec, overrides: ExecOverrides) -> Request {
+        if overrides != ExecOverrides::of_user(overrides.user.clone()) {
+            return Request::ExecWith {
+                container,
+                spec,
+                overrides,
+            };
+        }
+        match overrides.user {
+            Some(user) => Request::ExecAs {
+                container,
+                spec,
+                user,
+            },
+            None => Request::Exec { container, spec },
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]

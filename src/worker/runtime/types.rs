@@ -159,6 +159,36 @@ pub struct ContainerSpec {
     /// More supplementary groups: numbers, or names in the container's own /etc/group.
     pub groups: Vec<String>,
     pub rlimits: Vec<Rlimit>,
+    /// A shim of 0.4.0 ignores it, and a node process of 0.4.0 does not send it.
+    #[serde(deserialize_with = "if_sent")]
+    pub memory: MemoryPolicy,
+}
+
+/// The default if the message ends before this field.
+#[allow(clippy::unnecessary_wraps)] // serde asks for it
+fn if_sent<'de, D: serde::Deserializer<'de>, T: Deserialize<'de> + Default>(
+    source: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(source).unwrap_or_default())
+}
+
+/// What happens when a container runs out of memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemoryPolicy {
+    /// The swap that it may use besides its memory; `None`: any amount. cgroup v1 limits it only together with memory.
+    pub swap_bytes: Option<i64>,
+    /// The OOM killer kills all its processes instead of one. Only on cgroup v2.
+    pub is_oom_group: bool,
+}
+
+impl Default for MemoryPolicy {
+    /// The kubelet's defaults: `NoSwap` and `singleProcessOOMKill: false`.
+    fn default() -> MemoryPolicy {
+        MemoryPolicy {
+            swap_bytes: Some(0),
+            is_oom_group: true,
+        }
+    }
 }
 
 /// A resource limit as in the OCI runtime specification. `u64::MAX` means no limit.
@@ -286,6 +316,27 @@ pub struct ExecSpec {
     pub args: Vec<String>,
     pub tty: bool,
     pub stdin: bool,
+}
+
+/// How a command differs from the container's own process.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExecOverrides {
+    /// `USER[:GROUP]`.
+    pub user: Option<String>,
+    pub working_dir: Option<String>,
+    /// `NAME=value` sets a variable, and `NAME` removes it.
+    pub env: Vec<String>,
+    /// It has all capabilities. The container's seccomp and AppArmor profiles still apply.
+    pub is_privileged: bool,
+}
+
+impl ExecOverrides {
+    pub fn of_user(user: Option<String>) -> ExecOverrides {
+        ExecOverrides {
+            user,
+            ..ExecOverrides::default()
+        }
+    }
 }
 
 /// The streams for a client that attaches to a running container.

@@ -293,12 +293,13 @@ fn an_upgrade_keeps_the_pods_until_their_service_changes() {
         (survey.replaces_pods_of("web"), applied)
     };
     // 0.4.0 made the same of both.
-    let old = objects(
+    let mut old = objects(
         "web: {image: x, command: [a, app], healthcheck: {test: 'b app $$C'}}",
         "",
     );
+    old.last_mut().unwrap()["spec"]["template"]["spec"]["shareProcessNamespace"] = true.into();
     let keys = "command: [a, $COMPOSE_PROJECT_NAME], healthcheck: {test: 'b $COMPOSE_PROJECT_NAME $$C'}, \
-                dns: 10.0.0.1, logging: {driver: none}, platform: linux/arm64";
+                dns: 10.0.0.1, logging: {driver: none}, platform: linux/arm64, init: true";
 
     let (restarts, upgraded) = folder(&old, keys);
     assert!(!restarts);

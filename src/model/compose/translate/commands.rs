@@ -38,12 +38,17 @@ impl SecretWords {
             if word.is_literal() || word.text().is_empty() {
                 return syntax.quote(word.text());
             }
-            let name = format!("{WORD_PREFIX}{}", self.0.len());
-            let reference = format!("$({name})");
-            self.0.insert(name, word.text().to_owned());
-            reference
+            self.add(word.text().to_owned())
         };
         words.iter().map(hide).collect()
+    }
+
+    /// Returns the reference that stands for the word.
+    pub fn add(&mut self, word: String) -> String {
+        let name = format!("{WORD_PREFIX}{}", self.0.len());
+        let reference = format!("$({name})");
+        self.0.insert(name, word);
+        reference
     }
 
     pub fn count(&self) -> usize {

@@ -3,7 +3,7 @@
 use super::commands::{SECRET_SUFFIX, SecretWords, Syntax};
 use super::pod::Pod;
 use super::setting::Setting;
-use super::{add, security};
+use super::{add, hooks, security};
 use crate::names::{self, object_name};
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::names::{check_data_key, check_environment_name};
@@ -70,6 +70,8 @@ impl Container {
             name,
             options: ContainerOptions {
                 service: service.key().to_owned(),
+                // With the host's processes, Docker adds none either.
+                has_init: service.get("init").is_set() && service.get("pid").text() != "host",
                 image_volumes: Some(names::anonymous_directory(service.key())),
                 ..ContainerOptions::default()
             },
@@ -133,7 +135,7 @@ impl Container {
         self.set_command(service, &mut secret_words);
         let of_command = secret_words.count();
         self.set_health_check(service, &mut secret_words);
-        self.set_hooks(service, &mut secret_words);
+        hooks::set(service, self, &mut secret_words);
         self.options.has_secret_exec = secret_words.count() > of_command;
 
         if secret_words.count() > 0 {
@@ -271,23 +273,6 @@ impl Container {
         }
     }
 
-    fn set_hooks(&mut self, service: &Setting, secret_words: &mut SecretWords) {
-        for (key, field) in [("post_start", "postStart"), ("pre_stop", "preStop")] {
-            match service.get(key).children().as_slice() {
-                [] => {}
-                [hook] if hook.get("command").is_set() => {
-                    self.spec.set(
-                        ["lifecycle", field, "exec", "command"],
-                        secret_words.hide(&hook.get("command").children(), Syntax::Verbatim),
-                    );
-                }
-                _ => service
-                    .get(key)
-                    .refuse("needs exactly one command; join several with `sh -c`"),
-            }
-        }
-    }
-
     fn set_logging(&mut self, driver: &Setting) {
         match driver.text() {
             "" | "json-file" | "local" => {}
@@ -325,6 +310,8 @@ impl Container {
         if memory.is_some_and(|bytes| (1..MEMORY_BYTES_MIN).contains(&bytes)) {
             memory_limit.refuse("must be at least 6m; is the unit missing?");
         }
+        self.set_swap(&service.get("memswap_limit"), memory.unwrap_or(0));
+
         let period = service
             .get("cpu_period")
             .value
@@ -350,6 +337,19 @@ impl Container {
                 // A missing request would default to the limit, which may exceed a small board.
                 self.spec.set(["resources", "requests", resource], "0");
             }
+        }
+    }
+
+    /// `total` limits memory and swap together. For both, 0 means that the key is not set.
+    fn set_swap(&mut self, total: &Setting, memory: i64) {
+        match total.integer::<i64>().unwrap_or(0) {
+            0 => {}
+            ..0 => self.options.swap_bytes = (memory > 0).then_some(-1),
+            _ if memory <= 0 => total.refuse("needs `mem_limit`, as under Docker"),
+            bytes if bytes < memory => {
+                total.refuse("counts memory and swap together, so it must be at least `mem_limit`");
+            }
+            bytes => self.options.swap_bytes = Some(bytes - memory),
         }
     }
 

@@ -34,6 +34,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Done, "volumes tmpfs shm_size secrets configs ports networks extra_hosts dns dns_search dns_opt", ""),
         (Done, "user group_add privileged read_only cap_add cap_drop ulimits init", ""),
         (Done, "depends_on healthcheck restart stop_signal stop_grace_period scale deploy mem_limit cpus cpu_quota cpu_period", ""),
+        (Done, "memswap_limit", "see [memory and swap](nodes.md#swap)"),
         (Done, "pids_limit oom_score_adj", "the node's `--pod-max-pids` holds too"),
         (Done, "container_name hostname domainname links", "a host name that is a DNS name is in lower case"),
         (Done, "network_mode", "`host`, `none`, `bridge`, or a service or container of the project"),
@@ -47,7 +48,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Done, "uts", "`host` only with the host's network"),
         (Done, "cgroup", "only `private`"),
         (Done, "runtime", "only `runc`"),
-        (Done, "post_start pre_stop", "one command each"),
+        (Done, "post_start pre_stop", ""),
         (Done, "pull_policy pull_refresh_after", "with `always` or an interval, each `up` pulls"),
         (Done, "platform", "the service runs only on a node of that architecture"),
         (Done, "logging", ""),
@@ -56,7 +57,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Harmless, "labels label_file annotations", "not copied; labels for Traefik and Caddy get a warning"),
         (Harmless, "expose", "all ports are open inside a network"),
         (Harmless, "mem_reservation cpu_shares", "nothing is reserved, and services share the processors equally"),
-        (Harmless, "memswap_limit mem_swappiness", "a service with a memory limit uses no swap"),
+        (Harmless, "mem_swappiness", "cgroup v2 has no such setting"),
         (Harmless, "develop", "only for `docker compose watch`"),
         (Harmless, "cpu_count cpu_percent isolation credential_spec", "only for Windows"),
         (Warned, "attach", "choose the services with `coracle compose logs SERVICE`"),
@@ -84,9 +85,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Harmless, "options", "the node rotates all logs by its own limits"),
     ]),
     ("services.*.post_start services.*.pre_stop", &[
-        (Done, "command", ""),
-        (Refused, "user privileged working_dir environment",
-            "a hook has the service's settings, so change them inside its command"),
+        (Done, "command user privileged working_dir environment", ""),
     ]),
     ("services.*.ports", &[
         (Done, "target published host_ip protocol", "a range for a single target gives its first port"),
@@ -117,7 +116,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Harmless, "labels", ""),
     ]),
     ("services.*.volumes.tmpfs", &[
-        (Done, "size mode", "the key `tmpfs` of a service also takes `ro` and `noexec`, but no `uid` or `gid`"),
+        (Done, "size mode", "the key `tmpfs` of a service also takes `uid`, `gid`, `ro` and `noexec`"),
     ]),
     ("services.*.devices", &[
         (Done, "source target permissions", ""),

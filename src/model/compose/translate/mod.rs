@@ -8,6 +8,7 @@ pub(crate) mod commands;
 mod container;
 mod file_tree;
 mod groups;
+mod hooks;
 mod hosts;
 mod keys;
 mod mount_checks;

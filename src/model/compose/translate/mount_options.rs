@@ -2,12 +2,12 @@
 
 use super::setting::Setting;
 use crate::load::parse_bytes;
+use coracle_records::compose::Owner;
 use std::collections::BTreeSet;
 
 const TMPFS_MODE: u32 = 0o1777;
 /// They hold for every tmpfs of a pod, or change nothing in memory.
-const TMPFS_DEFAULTS: &str =
-    "defaults nosuid nodev uid=0 gid=0 async sync relatime noatime nodiratime";
+const TMPFS_DEFAULTS: &str = "defaults nosuid nodev async sync relatime noatime nodiratime";
 /// The node mounts an export in this way. The kernel ignores `intr`.
 const NFS_DEFAULTS: &str = "defaults rw hard lock tcp proto=tcp sec=sys async exec suid dev relatime \
     intr nointr auto fg _netdev vers=4 nfsvers=4";
@@ -22,6 +22,7 @@ pub struct Tmpfs {
     pub bytes: Option<i64>,
     /// `None`: the default.
     pub mode: Option<u32>,
+    pub owner: Owner,
     pub flags: Flags,
     pub is_read_only: bool,
 }
@@ -53,16 +54,23 @@ impl Tmpfs {
                 ("ro" | "rw", ..) => tmpfs.is_read_only = name == "ro",
                 ("noexec", ..) => tmpfs.flags = ["noexec"].into(),
                 ("exec", ..) => tmpfs.flags.clear(),
-                ("uid" | "gid", ..) => entry.refuse(
-                    "a tmpfs belongs to root; remove `uid`, `gid` and `mode`, and every user may write there",
-                ),
+                ("uid", ..) => tmpfs.owner.uid = owner_id(entry, option, value),
+                ("gid", ..) => tmpfs.owner.gid = owner_id(entry, option, value),
                 _ => entry.refuse(format!(
-                    "{option:?} is not supported; a tmpfs takes `size` in bytes, `mode`, `ro` and `noexec`"
+                    "{option:?} is not supported; a tmpfs takes `size` in bytes, `mode`, `uid`, `gid`, `ro` and `noexec`"
                 )),
             }
         }
         tmpfs
     }
+}
+
+fn owner_id(entry: &Setting, option: &str, value: &str) -> u32 {
+    let id = value.parse::<i32>().ok().filter(|id| *id >= 0);
+    if id.is_none() {
+        entry.refuse(format!("{option:?} needs a number, such as 1000"));
+    }
+    id.map_or(0, i32::unsigned_abs)
 }
 
 fn tmpfs_mode(setting: &Setting, bits: u32) -> Option<u32> {

@@ -54,7 +54,7 @@ fn options_reach_the_pod() {
 #[rustfmt::skip]
 fn what_cannot_be_obeyed_is_refused() {
     for (text, expected) in [
-        ("tmpfs: '/t:uid=1000'", "belongs to root"),
+        ("tmpfs: '/t:uid=pi'", "needs a number"),
         ("tmpfs: '/t:size=50%'", "\"size=50%\" is not supported"),
         ("tmpfs: '/t:suid'", "\"suid\" is not supported"),
         ("volumes: [{type: tmpfs, target: /t, tmpfs: {mode: 1777}}]", "write it in octal"),

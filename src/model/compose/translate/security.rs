@@ -9,16 +9,20 @@ use coracle_records::sysctls::Namespace;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub fn set_context(service: &Setting, container: &mut Container) {
-    let mut context = Value::Null;
-
-    // Unset variables leave `:` or `1000:`, which Docker accepts.
-    let user = service.get("user").text().trim_end_matches(':');
-    let user = if user.starts_with(':') {
+/// The key `user` of a service or hook. Unset variables leave `:` or `1000:`, which Docker accepts.
+pub fn user_of(owner: &Setting) -> String {
+    let user = owner.get("user").text().trim_end_matches(':');
+    if user.starts_with(':') {
         format!("0{user}")
     } else {
         user.to_owned()
-    };
+    }
+}
+
+pub fn set_context(service: &Setting, container: &mut Container) {
+    let mut context = Value::Null;
+
+    let user = user_of(service);
     let numbers: Result<Vec<i32>, _> = user.split(':').map(str::parse).collect();
     match numbers.as_deref() {
         Ok(ids) if ids.len() <= 2 && ids.iter().all(|id| *id >= 0) => {
@@ -127,8 +131,6 @@ pub fn set_namespaces(group: &Group, spec: &mut Value) {
     }
     if all_have("pid", json!("host")) {
         spec.set("hostPID", true);
-    } else if all_have("init", json!(true)) {
-        spec.set("shareProcessNamespace", true);
     }
 }
 

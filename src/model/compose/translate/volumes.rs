@@ -164,11 +164,14 @@ fn provide(
             if let Some(mode) = tmpfs.mode {
                 source.set("mode", mode);
             }
-            pod.add_volume(
-                "emptyDir",
-                &format!("{}{}", mount.service, mount.target),
-                source,
-            )
+
+            let identity = format!("{}{}", mount.service, mount.target);
+            let volume = pod.add_volume("emptyDir", &identity, source);
+            if tmpfs.owner != Owner::default() {
+                let owners = &mut container.options.tmpfs_owners;
+                owners.insert(volume.clone(), tmpfs.owner);
+            }
+            volume
         }
     };
     Some(VolumePath::new(volume, ""))

@@ -6,12 +6,14 @@
 //! <https://kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources/>,
 //! <https://github.com/kubernetes/design-proposals-archive/blob/main/node/pod-resource-management.md>
 
-use crate::host::settings::Reserved;
+use crate::host::settings::{Reserved, SwapBehavior};
+use crate::host::usage::node;
 use crate::inventory::Pods;
-use crate::spec::NodeInfo;
-use crate::spec::containers;
+use crate::resources::eviction::is_critical;
 use crate::spec::pod_resources::{Amounts, pod_cgroup, pod_requests};
 use crate::spec::resources::{cgroup, class, container_resources, live_limits, shares};
+use crate::spec::{ConfigError, NodeInfo, compose, containers, memory};
+use coracle_runtime::MemoryPolicy;
 use coracle_runtime::cgroups::limits::{
     LimitError, LimitValue, Limiter, Limits, MissingController,
 };
@@ -30,6 +32,7 @@ pub struct Cgroups {
     node_limits: Limits,
     /// Maximum processes and threads of one pod.
     pids_max: Option<i64>,
+    pub swap_behavior: SwapBehavior,
     /// Serializes writes, so that an older sum never overwrites a newer one.
     write_lock: Mutex<()>,
 }
@@ -68,19 +71,47 @@ impl Cgroups {
         facts: NodeInfo,
         node_limits: Limits,
         pids_max: Option<i64>,
+        swap_behavior: SwapBehavior,
     ) -> Cgroups {
+        if swap_behavior == SwapBehavior::LimitedSwap && !limiter.is_unified() {
+            tracing::warn!("LimitedSwap needs cgroup v2, so pods get no swap on this host");
+        }
         Cgroups {
             limiter,
             pods,
             facts,
             node_limits,
             pids_max,
+            swap_behavior,
             write_lock: Mutex::default(),
         }
     }
 
     pub fn limits_of(&self, pod: &Pod) -> Limits {
         pod_cgroup(pod, self.pids_max, self.facts.huge_pages.keys())
+    }
+
+    pub fn memory_policy(
+        &self,
+        pod: &Pod,
+        container: &Container,
+    ) -> Result<MemoryPolicy, ConfigError> {
+        if let Some(options) = compose::options(pod, &container.name)? {
+            return Ok(memory::of_service(container, &options));
+        }
+        if self.swap_behavior == SwapBehavior::NoSwap
+            || !self.limiter.is_unified()
+            || is_critical(pod)
+        {
+            return Ok(MemoryPolicy::default());
+        }
+
+        // Swap may have been added since the node's start.
+        let capacity = memory::Capacity {
+            memory: self.facts.memory_capacity_bytes,
+            swap: node::memory().swap_total.cast_signed(),
+        };
+        Ok(memory::with_limited_swap(pod, container, capacity))
     }
 
     /// Sets the limits of `pod`, as granted, and of its parent cgroups. The pod's cgroup must exist.
@@ -164,7 +195,10 @@ impl Cgroups {
                 used,
             });
         }
-        let limits = live_limits(&resources);
+        let limits = Limits {
+            swap_bytes: Some(self.memory_policy(pod, container)?.swap_bytes.into()),
+            ..live_limits(&resources)
+        };
         Ok(blocking(move || this.limiter.set(&below, &limits, MissingController::Refuse)).await?)
     }
 }
@@ -183,6 +217,8 @@ pub enum UpdateError {
     },
     #[error(transparent)]
     Limit(#[from] LimitError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
 }
 
 /// The larger of two limits, for each resource.

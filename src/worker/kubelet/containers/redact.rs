@@ -28,6 +28,17 @@ struct Process {
 
 /// `command` has printed the text, unless a container's own program has.
 pub fn redact(runtime: &Runtime, pod_uid: &str, command: &[String], text: &str) -> String {
+    redact_with_variables(runtime, pod_uid, command, Vec::new(), text)
+}
+
+/// For a command that has variables of its own, each as `NAME=value`.
+pub fn redact_with_variables(
+    runtime: &Runtime,
+    pod_uid: &str,
+    command: &[String],
+    variables: Vec<String>,
+    text: &str,
+) -> String {
     if text.len() < SECRET_BYTES_MIN {
         return text.to_owned();
     }
@@ -37,7 +48,7 @@ pub fn redact(runtime: &Runtime, pod_uid: &str, command: &[String], text: &str) 
 
     let mut known = Process {
         args: command.to_vec(),
-        env: Vec::new(),
+        env: variables,
     };
     for json in configurations {
         // One that is half written belongs to a container that has printed nothing yet.

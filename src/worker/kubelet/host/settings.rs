@@ -30,6 +30,27 @@ pub struct Flags {
     pub image_gc_low_threshold: Option<u8>,
     pub minimum_image_ttl_duration: Option<String>,
     pub pod_max_pids: Option<i64>,
+    pub swap_behavior: SwapBehavior,
+}
+
+/// The kubelet's `memorySwap.swapBehavior`. Compose services follow Docker's rules instead.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
+pub enum SwapBehavior {
+    #[default]
+    NoSwap,
+    LimitedSwap,
+}
+
+impl std::str::FromStr for SwapBehavior {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<SwapBehavior, Self::Err> {
+        match text {
+            "NoSwap" => Ok(SwapBehavior::NoSwap),
+            "LimitedSwap" => Ok(SwapBehavior::LimitedSwap),
+            _ => Err("use NoSwap or LimitedSwap"),
+        }
+    }
 }
 
 /// Validated settings.
@@ -44,6 +65,7 @@ pub struct Settings {
     pub image_gc: ImageGc,
     /// Maximum processes and threads per pod; 0: no limit.
     pub pod_pids_max: i64,
+    pub swap_behavior: SwapBehavior,
 }
 
 /// Resources that pods cannot use.
@@ -129,6 +151,7 @@ impl Settings {
             },
             image_gc,
             pod_pids_max,
+            swap_behavior: flags.swap_behavior,
         })
     }
 

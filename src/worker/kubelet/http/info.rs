@@ -40,6 +40,7 @@ pub async fn configuration(State(server): State<Server>) -> Response<Body> {
         "clusterDomain": "cluster.local",
         "clusterDNS": [ctx.resolver.cluster_dns],
         "resolvConf": ctx.resolver.file,
+        "memorySwap": {"swapBehavior": ctx.cgroups.swap_behavior},
         "seccompDefault": ctx.policy.seccomp_default,
         "allowedUnsafeSysctls": ctx.policy.allowed_unsafe_sysctls,
     }}))

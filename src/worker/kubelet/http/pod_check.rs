@@ -50,7 +50,7 @@ fn try_pod(ctx: &Context, pod: &Pod) -> Result<(), ConfigError> {
     let sandbox = sandbox_spec(pod, &ctx.facts.name, String::new()).map_err(ConfigError)?;
     let trials = containers(pod).map(|(_, container)| trial_of(ctx, pod, container));
     let trials = trials.collect::<Result<Vec<_>, _>>()?;
-    coracle_runtime::try_pod(&sandbox, &trials, &ctx.runtime.cgroup("")).map_err(ConfigError)
+    coracle_runtime::try_pod(&sandbox, &trials).map_err(ConfigError)
 }
 
 /// Compares only the labels that the node sets itself, such as its architecture.

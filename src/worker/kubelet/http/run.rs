@@ -31,7 +31,10 @@ pub async fn run(
     };
     let failed = |error: RuntimeError| HttpError::internal(error.to_string());
     // If the client disconnects, the process ends with this session.
-    let session = server.ctx.runtime.exec_tethered(&uid, &container, &spec);
+    let session = server
+        .ctx
+        .runtime
+        .exec_tethered(&uid, &container, &spec, Default::default());
     let mut session = session.await.map_err(failed)?;
     let (stdout, stderr) = (session.stdout.take(), session.stderr.take());
     let (mut output, errors, code) = tokio::join!(read(stdout), read(stderr), session.wait());

@@ -8,7 +8,7 @@ use crate::host::threshold::Signal;
 use crate::host::usage::{filesystem, node};
 use crate::spec::NodeInfo;
 use coracle_network::{PodCidr, PodCidr6};
-use k8s_openapi::api::core::v1::NodeSystemInfo;
+use k8s_openapi::api::core::v1::{NodeSwapStatus, NodeSystemInfo};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -70,6 +70,7 @@ impl NodeProperties {
             uuid if uuid.is_empty() => machine_id.clone(),
             uuid => uuid,
         };
+        let memory = node::memory();
         let properties = NodeProperties {
             name: name.to_string(),
             ip,
@@ -80,7 +81,7 @@ impl NodeProperties {
             role,
             pods_max,
             cpu_milli: i64::try_from(cpus).unwrap_or(1).saturating_mul(1000),
-            memory_bytes: signed(node::memory().total),
+            memory_bytes: signed(memory.total),
             disk: DiskSize::default(),
             pods_dir: pods_dir.to_owned(),
             huge_pages: huge_pages(Path::new("/sys/kernel/mm/hugepages")),
@@ -97,6 +98,9 @@ impl NodeProperties {
                 operating_system: "linux".to_string(),
                 os_image: os_image(&line("/etc/os-release")),
                 system_uuid,
+                swap: (memory.swap_total > 0).then_some(NodeSwapStatus {
+                    capacity: Some(signed(memory.swap_total)),
+                }),
                 ..NodeSystemInfo::default()
             },
         };

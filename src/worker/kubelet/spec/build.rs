@@ -237,5 +237,6 @@ pub fn container_spec(
         is_volatile: false,
         groups: Vec::new(),
         rlimits: Vec::new(),
+        memory: Default::default(),
     }
 }

@@ -3,7 +3,7 @@
 use super::{ConfigError, NodeInfo};
 use coracle_image::{HealthCheck, ImageConfig};
 use coracle_records::compose::{
-    ContainerOptions, Device, HealthCheckTiming, POD_OPTIONS, PodOptions, WORD_PREFIX,
+    ContainerOptions, Device, HealthCheckTiming, Hook, POD_OPTIONS, PodOptions, WORD_PREFIX,
 };
 use coracle_records::compose_control::START_INTERVALS;
 use coracle_runtime::{ContainerSpec, MappedDevice, Resources, Rlimit};
@@ -75,7 +75,18 @@ pub fn with_secret_words<'a>(container: &'a Container, words: &SecretWords) -> C
     let hooks = container.lifecycle.iter_mut();
     let hooks = hooks.flat_map(|both| both.post_start.iter_mut().chain(&mut both.pre_stop));
     let commands = hooks.filter_map(|hook| hook.exec.as_mut()?.command.as_mut());
-    for written in commands.flatten() {
+    insert_words(commands.flatten(), words);
+    Cow::Owned(container)
+}
+
+/// The hook as it runs.
+pub fn hook_with_secret_words(mut hook: Hook, words: &SecretWords) -> Hook {
+    insert_words(hook.command.iter_mut().chain(&mut hook.environment), words);
+    hook
+}
+
+fn insert_words<'a>(texts: impl Iterator<Item = &'a mut String>, words: &SecretWords) {
+    for written in texts {
         let name = written
             .strip_prefix("$(")
             .and_then(|rest| rest.strip_suffix(')'));
@@ -83,7 +94,6 @@ pub fn with_secret_words<'a>(container: &'a Container, words: &SecretWords) -> C
             written.clone_from(word);
         }
     }
-    Cow::Owned(container)
 }
 
 /// The user replaces that of the image, so `runAsUser` still overrides it and `runAsNonRoot` still checks it.

@@ -16,6 +16,7 @@ pub mod expansion;
 pub mod fields;
 pub mod host_ports;
 pub mod hostname;
+pub mod memory;
 pub mod pod_resources;
 pub mod resolv_conf;
 pub mod resources;

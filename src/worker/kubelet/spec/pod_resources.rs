@@ -101,6 +101,8 @@ pub fn pod_cgroup(
         cpu_shares: Some(shares(cpu_milli)),
         cpu_quota_us: Some(bound("cpu").map(quota_us).into()),
         memory_bytes: Some(bound("memory").into()),
+        // Only containers have a limit.
+        swap_bytes: None,
         pids: Some(LimitValue::from(pids_max)),
         huge_pages: pages
             .iter()

@@ -105,6 +105,7 @@ pub fn live_limits(resources: &runtime::Resources) -> Limits {
         cpu_shares: Some(resources.cpu_shares),
         cpu_quota_us: Some(resources.cpu_quota_us.into()),
         memory_bytes: Some(resources.memory_limit_bytes.into()),
+        swap_bytes: None,
         pids: None,
         huge_pages: Vec::new(),
     }

@@ -409,7 +409,8 @@ async fn run_hooks(ctx: &Context, holder: &Pod, hook: &str) -> Result<(), String
             .unwrap_or_else(|_| ["sh", "-c", text].map(str::to_owned).to_vec());
         let uid = meta.uid.as_deref().unwrap_or_default();
         ctx.pauses.outlast(uid).await;
-        let running = crate::sync::hooks::run_exec(&ctx.runtime, uid, container, command);
+        let running =
+            crate::sync::hooks::run_exec(&ctx.runtime, uid, container, command, Default::default());
         let ran = timeout(HOOK_TIMEOUT, running).await.map_or_else(
             |_| Err("it does not end".to_owned()),
             |ran| ran.map_err(|(why, _)| why),

@@ -5,7 +5,7 @@
 use super::Layout;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Period of CPU quotas in microseconds: the kernel's and the kubelet's default.
 pub const CPU_PERIOD_US: i64 = 100_000;
@@ -33,6 +33,8 @@ pub struct Limits {
     /// Microseconds per `CPU_PERIOD_US`.
     pub cpu_quota_us: Option<LimitValue>,
     pub memory_bytes: Option<LimitValue>,
+    /// Besides the memory. On v1, each write of `memory_bytes` replaces it, and `None` means no limit.
+    pub swap_bytes: Option<LimitValue>,
     pub pids: Option<LimitValue>,
     /// Bytes by page size, such as `2MB`.
     pub huge_pages: Vec<(String, i64)>,
@@ -126,14 +128,34 @@ fn limit_files(unified: bool, limits: &Limits) -> Vec<LimitFile> {
             entry("cpu", "cpu.cfs_quota_us", value, limited)
         });
     }
-    if let Some(bytes) = limits.memory_bytes {
-        let (file, none) = if unified {
-            ("memory.max", "max")
-        } else {
-            ("memory.limit_in_bytes", "-1")
+    // A kernel that does not account for swap lacks its files, which is no error.
+    if unified {
+        if let Some(bytes) = limits.memory_bytes {
+            let (value, limited) = bound(bytes, "max");
+            list.push(entry("memory", "memory.max", value, limited));
+        }
+        if let Some(bytes) = limits.swap_bytes {
+            let (value, _) = bound(bytes, "max");
+            list.push(entry("memory", "memory.swap.max", value, false));
+        }
+    } else if let Some(bytes) = limits.memory_bytes {
+        // The limit of memory with swap must never be the lower one, so it is lifted first.
+        let with_swap = |total: i64| {
+            entry(
+                "memory",
+                "memory.memsw.limit_in_bytes",
+                total.to_string(),
+                false,
+            )
         };
-        let (value, limited) = bound(bytes, none);
-        list.push(entry("memory", file, value, limited));
+        let (value, limited) = bound(bytes, "-1");
+        list.push(with_swap(-1));
+        list.push(entry("memory", "memory.limit_in_bytes", value, limited));
+        if let (LimitValue::Value(memory), Some(LimitValue::Value(swap))) =
+            (bytes, limits.swap_bytes)
+        {
+            list.push(with_swap(memory.saturating_add(swap)));
+        }
     }
     if let Some(count) = limits.pids {
         let (value, limited) = bound(count, "max");
@@ -159,6 +181,11 @@ impl Limiter {
         Limiter { layout, root }
     }
 
+    /// Whether the host has cgroup v2.
+    pub fn is_unified(&self) -> bool {
+        self.layout == Layout::Unified
+    }
+
     fn directory(&self, controller: &str, below: &str) -> Option<PathBuf> {
         let mut path = PathBuf::new();
         self.layout.push_controller_root(controller, &mut path)?;
@@ -181,8 +208,7 @@ impl Limiter {
         limits: &Limits,
         missing: MissingController,
     ) -> Result<(), LimitError> {
-        let unified = self.layout == Layout::Unified;
-        for entry in limit_files(unified, limits) {
+        for entry in limit_files(self.is_unified(), limits) {
             let directory = self.directory(entry.controller, below);
             let file = directory
                 .map(|d| d.join(&entry.file))
@@ -194,12 +220,7 @@ impl Limiter {
                 }
                 continue;
             };
-            let written = if entry.file == "memory.limit_in_bytes" {
-                set_legacy_memory(&file, &entry.value)
-            } else {
-                fs::write(&file, &entry.value)
-            };
-            written.map_err(|cause| LimitError::Write {
+            fs::write(&file, &entry.value).map_err(|cause| LimitError::Write {
                 file: file.display().to_string(),
                 value: entry.value,
                 cause,
@@ -271,22 +292,6 @@ impl Limiter {
     }
 }
 
-/// Sets v1's memory limit. The limit of memory with swap must never be lower, so the files' order depends on the
-/// change. If both were equal they stay equal: a container without swap gets none.
-fn set_legacy_memory(file: &Path, value: &str) -> io::Result<()> {
-    let with_swap = file.with_file_name("memory.memsw.limit_in_bytes");
-    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-    let (before, swap_before) = (read(file), read(&with_swap));
-    if swap_before.is_empty() || before != swap_before {
-        return fs::write(file, value);
-    }
-    if fs::write(file, value).is_ok() {
-        return fs::write(&with_swap, value);
-    }
-    fs::write(&with_swap, value)?;
-    fs::write(file, value)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -304,6 +309,7 @@ mod tests {
             cpu_shares: Some(512),
             cpu_quota_us: Some(LimitValue::Value(25_000)),
             memory_bytes: Some(LimitValue::Value(1 << 20)),
+            swap_bytes: Some(LimitValue::Value(4096)),
             pids: Some(LimitValue::Value(1024)),
             huge_pages: vec![("2MB".to_owned(), 4 << 20)],
         };
@@ -312,7 +318,9 @@ mod tests {
             [
                 "cpu/cpu.shares=512",
                 "cpu/cpu.cfs_quota_us=25000",
+                "memory/memory.memsw.limit_in_bytes=-1",
                 "memory/memory.limit_in_bytes=1048576",
+                "memory/memory.memsw.limit_in_bytes=1052672",
                 "pids/pids.max=1024",
                 "hugetlb/hugetlb.2MB.limit_in_bytes=4194304",
             ]
@@ -323,6 +331,7 @@ mod tests {
                 "cpu/cpu.weight=59",
                 "cpu/cpu.max=25000 100000",
                 "memory/memory.max=1048576",
+                "memory/memory.swap.max=4096",
                 "pids/pids.max=1024",
                 "hugetlb/hugetlb.2MB.max=4194304",
             ]
@@ -337,6 +346,7 @@ mod tests {
             written(false, &free),
             [
                 "cpu/cpu.cfs_quota_us=-1",
+                "memory/memory.memsw.limit_in_bytes=-1",
                 "memory/memory.limit_in_bytes=-1",
                 "pids/pids.max=max"
             ]

@@ -7,6 +7,7 @@ use super::controllers::Controllers;
 use super::device_filter;
 use super::device_mounts::{self, DeviceMount};
 use super::diagnostics::with_logged_errors;
+use super::exec_process;
 use super::host_devices;
 use super::host_runtime::HostRuntime;
 use super::id_mapped_mounts::{self, IdMappedMounts};
@@ -19,7 +20,7 @@ use crate::cgroups::Layout;
 use crate::spec::PidNamespace;
 use crate::spec::capabilities::capabilities;
 use crate::spec::devices::Node;
-use crate::types::{ContainerSpec, ExecSpec, ProcessUser, SandboxSpec};
+use crate::types::{ContainerSpec, ExecOverrides, ExecSpec, ProcessUser, SandboxSpec};
 use crate::{seccomp, spec, users};
 use coracle_object::json_fields::FieldsMut;
 use libcontainer::container::builder::ContainerBuilder;
@@ -175,17 +176,7 @@ pub fn start_container(
         &group_file,
     )?;
     let first_user = context.first_user.unwrap_or(0);
-    let ids = [user.uid, user.gid]
-        .into_iter()
-        .chain(user.additional_gids.iter().copied());
-    if let Some(id) = ids
-        .max()
-        .filter(|id| context.first_user.is_some() && *id >= IDS_PER_POD)
-    {
-        return Err(format!(
-            "user or group ID {id} is too large: a pod with `hostUsers: false` has only {IDS_PER_POD} IDs"
-        ));
-    }
+    check_ids(context, &user)?;
     root::make_working_directory(merged, spec::working_directory(&container), first_user)?;
     change_stream_owner(&streams, first_user + user.uid)?;
     super::volumes::stage(context, &mut container.mounts, &container.root_fs.upper)?;
@@ -299,6 +290,27 @@ pub fn start_container(
     })
 }
 
+/// Fails if the pod's user namespace lacks one of the user's IDs.
+fn check_ids(context: &LaunchContext<'_>, user: &users::User) -> Result<(), String> {
+    let ids = [user.uid, user.gid]
+        .into_iter()
+        .chain(user.additional_gids.iter().copied());
+    match ids.max() {
+        Some(id) if context.first_user.is_some() && id >= IDS_PER_POD => Err(format!(
+            "user or group ID {id} is too large: a pod with `hostUsers: false` has only {IDS_PER_POD} IDs"
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn all_capabilities() -> Result<Vec<String>, String> {
+    let security = crate::Security {
+        privileged: true,
+        ..crate::Security::default()
+    };
+    capabilities(&security, last_capability(), true)
+}
+
 /// Looks `USER[:GROUP]` up in the files that the container of process `pid` has now.
 pub fn find_user(user: &str, pid: Option<i32>) -> Result<users::User, String> {
     let pid = pid.ok_or("the container has not started yet")?;
@@ -315,7 +327,7 @@ pub fn start_exec(
     context: &LaunchContext<'_>,
     id: &str,
     program: Option<&Path>,
-    (spec, user): (&ExecSpec, Option<users::User>),
+    (spec, overrides, user): (&ExecSpec, &ExecOverrides, Option<users::User>),
     streams: Streams,
 ) -> Result<StartedProcess, String> {
     let bundle = context.bundle(id);
@@ -339,18 +351,13 @@ pub fn start_exec(
     {
         env.push("TERM=xterm".into());
     }
-    if let Some(user) = user {
-        let ids = serde_json::json!({"uid": user.uid, "gid": user.gid, "additionalGids": user.additional_gids});
-        process.set("user", ids);
-        if let Some(env) = process.field_mut("env").as_array_mut() {
-            env.retain(|entry| {
-                !entry
-                    .as_str()
-                    .is_some_and(|entry| entry.starts_with("HOME="))
-            });
-            env.push(format!("HOME={}", user.home).into());
-        }
+    if let Some(user) = &user {
+        check_ids(context, user)?;
+        exec_process::set_user(&mut process, user, context.first_user.unwrap_or(0));
     }
+    exec_process::apply(&mut process, overrides);
+    let all_capabilities = overrides.is_privileged.then(all_capabilities).transpose()?;
+
     let user = coracle_object::json_fields::integer(&process, "/user/uid");
     change_stream_owner(&streams, user as u32)?;
     nix::unistd::setgroups(&[]).map_err(|e| format!("dropping the node's groups: {e}"))?;
@@ -359,6 +366,9 @@ pub fn start_exec(
             program,
             pod_directory: context.pod_directory,
         };
+        if let Some(names) = &all_capabilities {
+            spec::host_runtime::set_capabilities(&mut process, names);
+        }
         let pid = runtime.exec(id, &process.to_string(), streams, spec.tty)?;
         return Ok(StartedProcess { pid, user: None });
     }
@@ -371,7 +381,10 @@ pub fn start_exec(
     let file = bundle.join(format!("exec-{}.json", std::process::id()));
     fs::write(&file, process.to_string())
         .map_err(|e| format!("writing {}: {e}", file.display()))?;
-    let privileges = Privileges::load(&bundle)?;
+    let mut privileges = Privileges::load(&bundle)?;
+    if let Some(names) = all_capabilities {
+        privileges.capabilities = names;
+    }
     let result = wait_for_program(context, spec.tty, privileges, Vec::new(), |launcher| {
         builder(context, id, launcher, streams)?
             .as_tenant()

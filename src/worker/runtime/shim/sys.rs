@@ -94,6 +94,19 @@ pub fn kill(pid: i32, signal: i32) -> nix::Result<()> {
     nix::Error::result(unsafe { libc::kill(pid, signal) }).map(drop)
 }
 
+/// Waits for one of the blocked `signals`, and returns its number. nix knows no real-time signals.
+pub fn wait_for_signal(signals: &SigSet) -> nix::Result<i32> {
+    loop {
+        // SAFETY: the set is valid during the call, and the signal's details are optional.
+        let signal = unsafe { libc::sigwaitinfo(signals.as_ref(), std::ptr::null_mut()) };
+        match nix::Error::result(signal) {
+            // The process was stopped or frozen.
+            Err(nix::Error::EINTR) => {}
+            result => return result,
+        }
+    }
+}
+
 /// Reaps a child that has exited, if any: its process ID, its exit code, and the signal that ended it. nix's `waitpid`
 /// loses the exit of a child that a real-time signal ended.
 pub fn reap_child() -> Option<(i32, i32, Option<i32>)> {

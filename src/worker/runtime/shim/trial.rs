@@ -15,18 +15,15 @@ pub struct ContainerTrial {
     pub devices: Vec<MappedDevice>,
 }
 
-/// Blocks. `cgroup` is the parent of all pods, without a leading `/`.
-pub fn try_pod(
-    sandbox: &SandboxSpec,
-    containers: &[ContainerTrial],
-    cgroup: &str,
-) -> Result<(), String> {
+/// Blocks.
+pub fn try_pod(sandbox: &SandboxSpec, containers: &[ContainerTrial]) -> Result<(), String> {
     if !sandbox.sysctls.is_empty() {
         namespaces::try_sysctls(sandbox)?;
     }
 
     let layout = cgroups::layout().map_err(|e| format!("reading the host's cgroups: {e}"))?;
-    let controllers = (layout == Layout::Unified).then(|| Controllers::read(&format!("/{cgroup}")));
+    // The hierarchy's root, because the pods' parent exists only while there is a pod.
+    let controllers = (layout == Layout::Unified).then(|| Controllers::read("/"));
     for container in containers {
         if let Some(controllers) = &controllers {
             controllers.check(&container.resources)?;

@@ -5,6 +5,11 @@ use crate::types::{ContainerSpec, Mount, Propagation};
 use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 
+pub fn set_capabilities(process: &mut Value, names: &[String]) {
+    let sets = json!({"bounding": names, "effective": names, "permitted": names});
+    process.set("capabilities", sets);
+}
+
 pub fn complete(
     config: &mut Value,
     container: &ContainerSpec,
@@ -14,10 +19,7 @@ pub fn complete(
 ) {
     let process = config.field_mut("process");
     process.set("terminal", container.tty);
-    process.set(
-        "capabilities",
-        json!({"bounding": capabilities, "effective": capabilities, "permitted": capabilities}),
-    );
+    set_capabilities(process, capabilities);
     if let Some(filter) = seccomp {
         config.set(["linux", "seccomp"], filter);
     }

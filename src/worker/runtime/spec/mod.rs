@@ -100,12 +100,13 @@ pub fn build_config(container: &ContainerSpec, user: &User, pod: &PodContext<'_>
         limits.set(["cpu", "shares"], json!(resources.cpu_shares.max(2)));
     }
     let mut unified = serde_json::Map::new();
-    // On v2 containers get no swap: upstream's default NoSwap (kuberuntime, swapConfigurationHelper).
-    if pod.unified.is_some_and(|has| has.swap) {
-        unified.insert("memory.swap.max".to_owned(), "0".into());
+    let memory = container.memory;
+    if let Some(bytes) = memory.swap_bytes
+        && pod.unified.is_some_and(|has| has.swap)
+    {
+        unified.insert("memory.swap.max".to_owned(), bytes.to_string().into());
     }
-    // The OOM killer kills all processes of the container (kubelet's `singleProcessOOMKill: false`, its default on v2).
-    if pod.unified.is_some_and(|has| has.memory) {
+    if memory.is_oom_group && pod.unified.is_some_and(|has| has.memory) {
         unified.insert("memory.oom.group".to_owned(), "1".into());
     }
     if !unified.is_empty() {
@@ -120,9 +121,12 @@ pub fn build_config(container: &ContainerSpec, user: &User, pod: &PodContext<'_>
     }
     if let Some(bytes) = resources.memory_limit_bytes {
         limits.set("memory", json!({"limit": bytes}));
-        // No swap on v1: the limit of memory with swap equals that of memory.
-        if pod.unified.is_none() && Path::new(LEGACY_SWAP_FILE).exists() {
-            limits.set(["memory", "swap"], json!(bytes));
+        // v1 limits memory and swap together.
+        if let Some(swap) = memory.swap_bytes
+            && pod.unified.is_none()
+            && Path::new(LEGACY_SWAP_FILE).exists()
+        {
+            limits.set(["memory", "swap"], json!(bytes.saturating_add(swap)));
         }
     }
     if !resources.huge_pages.is_empty() {

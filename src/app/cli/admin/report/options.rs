@@ -21,7 +21,7 @@ const PUBLIC_OPTIONS: &str = "advertise allowed-unsafe-sysctls api-address apply
     ingress-https join kube-reserved kubelet-listen listen load-balancer-addresses manifest-dir mesh-listen \
     node-monitor-grace-period node-name overlay pod-cidr pod-max-pids profile release-interval release-rate \
     release-wave release-window replace-voters-after resolv-conf role run-dir service-cidr shutdown-grace-period \
-    site-name system-reserved tls-san upgrade-dir watchdog";
+    site-name swap-behavior system-reserved tls-san upgrade-dir watchdog";
 /// Variables whose names are shown.
 const VARIABLES: &str = "CORACLE_COMMAND CORACLE_SECRETS_KEY CORACLE_TOKEN HTTP_PROXY HTTPS_PROXY \
     NO_PROXY RUST_LOG";

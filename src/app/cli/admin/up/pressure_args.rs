@@ -1,7 +1,7 @@
 //! Flags of `coracle up` for reserved resources, eviction and garbage collection, with kubelet's names and syntax.
 //! <https://kubernetes.io/docs/reference/command-line-tools-reference/kubelet/>
 
-use coracle_kubelet::{EvictionFlags, Settings};
+use coracle_kubelet::{EvictionFlags, Settings, SwapBehavior};
 use coracle_profile::Profile;
 
 #[derive(Debug, Default, clap::Args)]
@@ -48,6 +48,9 @@ pub struct PressureArgs {
     /// Most processes and threads per pod; 0 means no limit [default: from the profile].
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
     pod_max_pids: Option<i64>,
+    /// With LimitedSwap, Burstable pods may use the host's swap, on cgroup v2 [default: NoSwap].
+    #[arg(long, value_name = "BEHAVIOR")]
+    swap_behavior: Option<SwapBehavior>,
 }
 
 impl PressureArgs {
@@ -66,6 +69,7 @@ impl PressureArgs {
             image_gc_low_threshold: self.image_gc_low_threshold,
             minimum_image_ttl_duration: self.minimum_image_ttl_duration,
             pod_max_pids: self.pod_max_pids,
+            swap_behavior: self.swap_behavior.unwrap_or_default(),
         };
         Settings::new(profile, &flags).map_err(anyhow::Error::msg)
     }

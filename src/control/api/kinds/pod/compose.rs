@@ -4,7 +4,7 @@ use crate::kinds::FieldError;
 use coracle_object::json_fields::{Fields, boolean, list, map, present, text};
 use coracle_records::compose::{
     CLAIM, ContainerOptions, HOSTNAME_BYTES_MAX, NAMESERVERS_MAX, POD_OPTIONS, PodOptions, Restart,
-    ULIMITS,
+    ULIMITS, may_be_root,
 };
 use serde_json::Value;
 
@@ -110,7 +110,40 @@ fn check_process(pod: &Value, name: &str, options: &ContainerOptions) -> Result<
     require(
         !options.groups.iter().any(String::is_empty),
         "a group must not be empty",
-    )
+    )?;
+    check_hooks(pod, container, options)
+}
+
+fn check_hooks(
+    pod: &Value,
+    container: &Value,
+    options: &ContainerOptions,
+) -> Result<(), &'static str> {
+    for (hooks, pointer) in [
+        (&options.post_start, "/lifecycle/postStart/exec"),
+        (&options.pre_stop, "/lifecycle/preStop/exec"),
+    ] {
+        require(
+            hooks.is_empty() || present(container, pointer),
+            "postStart and preStop need an exec hook of the container, which they replace",
+        )?;
+    }
+
+    let non_root = [container, pod.field("spec")]
+        .into_iter()
+        .find_map(|owner| owner.field(["securityContext", "runAsNonRoot"]).as_bool());
+    for hook in options.hooks() {
+        require(!hook.command.is_empty(), "a hook needs a command")?;
+        require(
+            hook.working_dir.iter().all(|path| path.starts_with('/')),
+            "a hook's workingDir must be absolute",
+        )?;
+        require(
+            non_root != Some(true) || !hook.user.as_deref().is_some_and(may_be_root),
+            "with runAsNonRoot, a hook's user must be a number above 0",
+        )?;
+    }
+    Ok(())
 }
 
 fn check_limits(options: &ContainerOptions) -> Result<(), &'static str> {
@@ -119,6 +152,10 @@ fn check_limits(options: &ContainerOptions) -> Result<(), &'static str> {
         "restartsMax needs the restart policy on-failure",
     )?;
     require(options.pids_max != Some(0), "pidsMax must be at least 1")?;
+    require(
+        options.swap_bytes.is_none_or(|bytes| bytes >= -1),
+        "swapBytes must be at least -1, which means no limit",
+    )?;
     require(
         options
             .oom_score_adj
@@ -170,6 +207,13 @@ fn check_volumes(pod: &Value, options: &ContainerOptions) -> Result<(), &'static
         require(
             !letters.is_empty() && letters.chars().all(|letter| "rwm".contains(letter)),
             "a device's permissions must be letters of rwm",
+        )?;
+    }
+
+    for name in options.tmpfs_owners.keys() {
+        require(
+            text(volume(name), "/emptyDir/medium") == "Memory",
+            "tmpfsOwners needs emptyDir volumes of the pod with the medium Memory",
         )?;
     }
 

@@ -24,7 +24,9 @@ pub async fn probe(
     };
     let run = async {
         // Tethered: if the timeout drops this session, a hanging process is killed with it.
-        let session = runtime.exec_tethered(uid, container, &spec).await;
+        let session = runtime
+            .exec_tethered(uid, container, &spec, Default::default())
+            .await;
         match session {
             Ok(session) => finish(session, |output| redact(runtime, uid, command, output)).await,
             Err(error) => Outcome::unknown(error.to_string()),

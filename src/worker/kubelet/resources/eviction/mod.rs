@@ -17,9 +17,10 @@ mod pressure;
 mod rank;
 mod run;
 mod storage;
+mod swap;
 
 pub use message::binary;
-pub use pressure::{Pressure, admit};
+pub use pressure::{Pressure, admit, is_critical};
 pub use run::{EvictionDeps, Manager};
 
 /// Upstream's reason in status, event and admission.

@@ -6,7 +6,7 @@ use super::growth::Growth;
 use super::observe::{Observations, observe};
 use super::pressure::{Pressure, is_critical};
 use super::rank::{Candidate, rank};
-use super::{REASON, message, storage};
+use super::{REASON, message, storage, swap};
 use crate::host::dirs::Dirs;
 use crate::host::settings::Settings;
 use crate::host::threshold::{Signal, Threshold};
@@ -24,6 +24,7 @@ use coracle_host::ticks;
 use coracle_node_health::HostCode;
 use coracle_node_health::duties::Duty;
 use coracle_node_health::storage::{Reason, fault};
+use coracle_runtime::Runtime;
 use coracle_volumes::deleted::DeletedClaims;
 use std::borrow::Cow;
 use std::path::PathBuf;
@@ -54,6 +55,7 @@ const EVICTION: Duty = Duty {
 /// The manager's dependencies.
 pub struct EvictionDeps {
     pub pods: Arc<Pods>,
+    pub runtime: Arc<Runtime>,
     pub stats: Arc<Stats>,
     pub collector: Arc<Collector>,
     pub counters: Arc<Counters>,
@@ -142,15 +144,29 @@ impl Manager {
         let threshold = self
             .settings
             .hard_bytes(Signal::MemoryAvailable, memory.total as i64);
-        memory.available.checked_sub(threshold as u64)
+        let above = |available: u64| available.checked_sub(threshold as u64);
+        above(memory.available).or_else(|| above(memory.available + self.gain_by_swapping()))
+    }
+
+    fn gain_by_swapping(&self) -> u64 {
+        swap::reclaimable_bytes(&self.deps.pods, &self.deps.runtime)
     }
 
     fn observe(&mut self) -> Observations {
-        observe(
+        let mut observed = observe(
             &self.deps.dirs.pods,
             &self.deps.images_dir,
             &self.deps.deleted_claims,
-        )
+        );
+
+        // Only during a shortage, because it reads each container's cgroup.
+        let is_short = self.settings.thresholds.iter().any(|threshold| {
+            threshold.signal == Signal::MemoryAvailable && is_crossed(threshold, &observed, true)
+        });
+        if is_short && let Some(memory) = observed.get_mut(&Signal::MemoryAvailable) {
+            memory.available += self.gain_by_swapping();
+        }
+        observed
     }
 
     /// Measures resources and returns the threshold to act on.

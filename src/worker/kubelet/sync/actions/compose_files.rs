@@ -5,8 +5,10 @@
 use crate::spec::build::DraftMount;
 use crate::sync::worker::Worker;
 use coracle_host::if_found;
+use coracle_records::compose::ContainerOptions;
 use coracle_records::compose_control::Stop;
 use k8s_openapi::api::core::v1::Pod;
+use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -104,30 +106,35 @@ impl Worker {
 
     /// Under Docker each run gets a new tmpfs, so a program finds no stale PID file or socket there.
     pub(super) async fn empty_tmpfs(&mut self, mounts: &[DraftMount]) -> io::Result<()> {
-        let volumes = self
-            .pod
-            .spec
-            .iter()
-            .flat_map(|spec| &spec.volumes)
-            .flatten();
-        let places = volumes
-            .filter(|volume| {
-                let medium = volume
-                    .empty_dir
-                    .as_ref()
-                    .and_then(|source| source.medium.as_deref());
-                medium == Some("Memory") && mounts.iter().any(|mount| mount.volume == volume.name)
-            })
-            .filter_map(|volume| self.volume_updates.places.get(&volume.name));
-
+        let is_mounted = |name: &String| mounts.iter().any(|mount| mount.volume == *name);
         let mut entries = Vec::new();
-        for place in places {
-            for entry in fs::read_dir(&place.path)? {
+        for (_, path) in self.tmpfs_volumes().filter(|(name, _)| is_mounted(name)) {
+            for entry in fs::read_dir(path)? {
                 entries.push(entry?.path());
             }
         }
         self.remove_dirs(entries).await;
         Ok(())
+    }
+
+    /// Changes only volumes in memory, which belong to the pod, whatever the options name.
+    pub(super) fn set_tmpfs_owners(&self, options: &ContainerOptions) -> io::Result<()> {
+        for (name, path) in self.tmpfs_volumes() {
+            if let Some(owner) = options.tmpfs_owners.get(name) {
+                lchown(path, Some(owner.uid), Some(owner.gid))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The names and directories of the pod's `emptyDir` volumes in memory.
+    fn tmpfs_volumes(&self) -> impl Iterator<Item = (&String, &PathBuf)> {
+        let volumes = self.pod.spec.iter().flat_map(|spec| &spec.volumes);
+        volumes.flatten().filter_map(|volume| {
+            let medium = volume.empty_dir.as_ref()?.medium.as_deref();
+            let place = self.volume_updates.places.get(&volume.name)?;
+            (medium == Some("Memory")).then_some((&volume.name, &place.path))
+        })
     }
 
     /// The stopped pods of the same template on this node, the last one first.

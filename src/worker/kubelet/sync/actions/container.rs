@@ -19,7 +19,7 @@ use crate::volumes::await_attach;
 use crate::volumes::{self, VolumeError};
 use coracle_image::{Image, ImageConfig};
 use coracle_records::compose_control::AWAITS_ATTACH;
-use coracle_runtime::{Mount, RunId, RuntimeError, logs};
+use coracle_runtime::{Mount, RunId, RuntimeError, container_init, logs};
 use k8s_openapi::api::core::v1::Container;
 use std::borrow::Cow;
 use std::path::Path;
@@ -318,6 +318,8 @@ impl Worker {
             let emptied = self.empty_tmpfs(&draft.mounts).await;
             emptied.map_err(|e| create(format!("cannot empty a tmpfs: {e}")))?;
         }
+        self.set_tmpfs_owners(&options)
+            .map_err(|e| create(format!("cannot change the owner of a tmpfs: {e}")))?;
         let writable = ctx.dirs.writable(&self.uid, &container.name, attempt);
         let preparing =
             Box::pin(self.prepare_claim(&container.name, &options, image, &writable, &mut draft));
@@ -371,12 +373,17 @@ impl Worker {
         let block_devices = block_devices.map_err(|e| config(e.to_string()))?;
         spec.device_edits.nodes.extend(block_devices);
         compose::extend_spec(&mut spec, &pod, &options).map_err(|e| config(e.0))?;
+        let memory = ctx.cgroups.memory_policy(&pod, container);
+        spec.memory = memory.map_err(|e| config(e.0))?;
         spec.oci_runtime = runtime_class::stored(&ctx.dirs, &pod);
         let annotations = pod.metadata.annotations.as_ref();
         let awaited = annotations.and_then(|all| all.get(AWAITS_ATTACH));
         if awaited.is_some_and(|name| is_service || *name == container.name) {
             await_attach::wrap(&mut spec, &ctx.dirs, &self.uid, ctx.runtime.executable())
                 .map_err(|e| create(e.to_string()))?;
+        }
+        if options.has_init {
+            container_init::wrap(&mut spec, ctx.runtime.executable());
         }
         // Last, because a failure of this function deletes the writable layer.
         if is_service {

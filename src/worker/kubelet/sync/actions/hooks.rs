@@ -7,8 +7,10 @@ use crate::pod::clock::now_ms;
 use crate::pod::decide::grace_s;
 use crate::pod::record::{StartFailure, StopProgress};
 use crate::pod::state::Sandbox;
-use crate::sync::hooks::{PodTarget, run};
+use crate::spec::{ConfigError, compose};
+use crate::sync::hooks::{PodTarget, run, run_commands};
 use crate::sync::worker::Worker;
+use coracle_records::compose::Hook;
 use k8s_openapi::api::core::v1::Container;
 use tokio::task::JoinError;
 
@@ -51,9 +53,14 @@ impl Worker {
                 _ => String::new(),
             },
         };
+        let of_service = self.service_hooks(&name, stage);
         let runtime = self.ctx.runtime.clone();
         let task = self.hooks.spawn(coracle_containment::inherit(async move {
-            let result = run(&runtime, &target, &own, &handler).await;
+            let result = match of_service {
+                Ok(hooks) if hooks.is_empty() => run(&runtime, &target, &own, &handler).await,
+                Ok(hooks) => run_commands(&runtime, &target, &own.name, hooks).await,
+                Err(error) => Err(error.0),
+            };
             HookResult {
                 container: own.name,
                 attempt,
@@ -62,6 +69,22 @@ impl Worker {
             }
         }));
         self.hook_handles.insert(name, task);
+    }
+
+    /// The hooks of a Compose service that replace the container's own.
+    fn service_hooks(&self, container: &str, stage: Stage) -> Result<Vec<Hook>, ConfigError> {
+        let record = self.state.record(container);
+        let Some(service) = record.and_then(|record| record.service.as_ref()) else {
+            return Ok(Vec::new());
+        };
+        let options = compose::options(&self.pod, container)?.unwrap_or_default();
+        let hooks = match stage {
+            Stage::PostStart => options.post_start,
+            Stage::PreStop => options.pre_stop,
+        };
+
+        let complete = |hook| compose::hook_with_secret_words(hook, &service.saved.secret_words);
+        Ok(hooks.into_iter().map(complete).collect())
     }
 
     /// Aborts a container's hook, if one is running.

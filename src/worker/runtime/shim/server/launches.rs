@@ -11,7 +11,9 @@ use crate::shim::launch::{self, LaunchProcess, LaunchResult, StartedProcess};
 use crate::shim::log_throttle::LogThrottle;
 use crate::shim::pod_init;
 use crate::spec::PidNamespace;
-use crate::types::{ContainerSpec, ContainerState, ContainerStatus, ExecSpec, Exit, RunId};
+use crate::types::{
+    ContainerSpec, ContainerState, ContainerStatus, ExecOverrides, ExecSpec, Exit, RunId,
+};
 use nix::mount::{MntFlags, umount2};
 use std::fs::File;
 use std::io::{self, Read};
@@ -187,7 +189,7 @@ impl Server {
         message: u64,
         name: &str,
         spec: &ExecSpec,
-        user: Option<&str>,
+        overrides: &ExecOverrides,
     ) {
         let descriptors = self.take_descriptors(client);
         let running = self.running_container(name);
@@ -202,8 +204,9 @@ impl Server {
         let context = self.launch_context();
         let program = oci_runtime.as_deref();
         let launching = || {
+            let user = overrides.user.as_deref();
             let user = user.map(|user| launch::find_user(user, pid)).transpose()?;
-            launch::start_exec(&context, &id, program, (spec, user), streams)
+            launch::start_exec(&context, &id, program, (spec, overrides, user), streams)
                 .map_err(|cause| self.with_pid_limit(&id, cause))
         };
         match launch::fork_launch(launching) {

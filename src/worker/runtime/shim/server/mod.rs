@@ -15,7 +15,7 @@ use super::launch::LaunchContext;
 use super::sys;
 use crate::cgroups::Layout;
 use crate::protocol::{FromShim, Request, Response, ShimConfig};
-use crate::types::{ContainerState, RunId};
+use crate::types::{ContainerState, ExecOverrides, RunId};
 use launches::Launch;
 use nix::sys::signalfd::SignalFd;
 use pause_limit::PauseLimit;
@@ -235,15 +235,27 @@ impl Server {
                 }
                 Request::Start { id, spec } => self.start(number, message.id, id, *spec),
                 Request::Exec { container, spec } => {
-                    self.exec(number, message.id, &container, &spec, None);
+                    self.exec(
+                        number,
+                        message.id,
+                        &container,
+                        &spec,
+                        &ExecOverrides::default(),
+                    );
                 }
                 Request::ExecAs {
                     container,
                     spec,
                     user,
                 } => {
-                    self.exec(number, message.id, &container, &spec, Some(&user));
+                    let overrides = ExecOverrides::of_user(Some(user));
+                    self.exec(number, message.id, &container, &spec, &overrides);
                 }
+                Request::ExecWith {
+                    container,
+                    spec,
+                    overrides,
+                } => self.exec(number, message.id, &container, &spec, &overrides),
                 Request::Attach { container, streams } => {
                     self.attach(number, message.id, &container, streams);
                 }

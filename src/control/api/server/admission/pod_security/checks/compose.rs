@@ -52,6 +52,12 @@ pub fn oom_score(pod: &CheckedPod<'_>) -> Option<Violation> {
     })
 }
 
+pub fn privileged_hooks(pod: &CheckedPod<'_>) -> Option<Violation> {
+    forbid(pod, "privileged hooks", "set isPrivileged", |options| {
+        options.hooks().any(|hook| hook.is_privileged)
+    })
+}
+
 pub fn user(pod: &CheckedPod<'_>) -> Option<Violation> {
     if pod.is_exempt_by_user_namespace() {
         return None;
@@ -60,6 +66,33 @@ pub fn user(pod: &CheckedPod<'_>) -> Option<Violation> {
         pod,
         "user may be root",
         "set user to a name or 0",
-        |options| options.user.as_deref().is_some_and(may_be_root),
+        |options| {
+            let of_hooks = options.hooks().filter_map(|hook| hook.user.as_deref());
+            of_hooks.chain(options.user.as_deref()).any(may_be_root)
+        },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_hook_has_no_more_rights_than_a_container() {
+        for (hook, expected) in [
+            (json!({"user": "1000"}), None),
+            (json!({"user": "root"}), Some("user may be root")),
+            (json!({"isPrivileged": true}), Some("privileged hooks")),
+        ] {
+            let options = json!({"containers": {"a": {"preStop": [hook]}}});
+            let object = json!({"metadata": {"annotations": {POD_OPTIONS: options.to_string()}}});
+            let pod = CheckedPod {
+                object: &object,
+                minor: 35,
+            };
+            let found = privileged_hooks(&pod).or_else(|| user(&pod));
+            assert_eq!(found.map(|found| found.reason), expected, "{hook}");
+        }
+    }
 }

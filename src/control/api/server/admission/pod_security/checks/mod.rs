@@ -48,6 +48,7 @@ const CHECKS: &[(Check, &[Level], RangeInclusive<u64>)] = &[
     (compose::devices, BOTH, 0..=LATEST),
     (compose::ulimits, BOTH, 0..=LATEST),
     (compose::oom_score, BOTH, 0..=LATEST),
+    (compose::privileged_hooks, BOTH, 0..=LATEST),
     (compose::user, RESTRICTED, 0..=LATEST),
 ];
 
