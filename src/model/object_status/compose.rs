@@ -8,7 +8,7 @@ use coracle_object::json_fields::{Fields, boolean, integer, list, present, text}
 use coracle_records::compose::{POD_OPTIONS, PodOptions, Restart};
 use coracle_records::compose_control::{ONE_OFF, STOP};
 use coracle_records::compose_runs::{PREFLIGHT, ROLE, SERVER};
-use coracle_records::compose_state::{HEALTH_CONDITION, Wait};
+use coracle_records::compose_state::{HEALTH_CONDITION, PAUSED_CONDITION, Wait};
 use serde_json::Value;
 
 /// The awaited pod fails by its own deadlines. This one is for a one-shot that never ends.
@@ -56,6 +56,11 @@ fn is_server(pod: &Value) -> bool {
 fn have_all_ended(pod: &Value) -> bool {
     let mut statuses = statuses(pod).peekable();
     statuses.peek().is_some() && statuses.all(|status| has_ended(pod, status))
+}
+
+/// The names of the containers that `coracle compose pause` has frozen.
+pub fn paused_containers(pod: &Value) -> impl Iterator<Item = &str> {
+    text(condition(pod, PAUSED_CONDITION), "/message").split_whitespace()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -171,6 +176,10 @@ pub(crate) fn assess(pod: &Value, now: i64) -> Option<Assessment> {
             is_excused: true,
             ..Assessment::in_progress("it waits for the services that it depends on")
         });
+    }
+
+    if let Some(name) = paused_containers(pod).next() {
+        return Some(Assessment::failed(format!("container {name:?} is paused")));
     }
 
     let has_failed = |status: &&Value| {

@@ -26,12 +26,14 @@ pub const AWAITS_ATTACH: &str = "coracle.dev/compose-awaits-attach";
 /// - Section: Names that Coracle sets
 pub const START_INTERVALS: &str = "coracle.dev/compose-start-intervals";
 
-/// Parameters of `pods/exec` for Compose services. With the first two it runs no command.
+/// Parameters of `pods/exec` for Compose services. With the first three it runs no command.
 pub mod exec {
     /// Restarts the container. The value is its grace period in seconds.
     pub const RESTART: &str = "coracleRestart";
     /// Sends the signal with this number. With 0, commands of 0.4.0 check that the node knows these parameters.
     pub const SIGNAL: &str = "coracleSignal";
+    /// With 1 it freezes the container's processes, and with 0 it thaws them.
+    pub const PAUSE: &str = "coraclePause";
     /// Runs the command as `USER[:GROUP]`.
     pub const USER: &str = "coracleUser";
 }

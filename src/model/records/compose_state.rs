@@ -19,6 +19,8 @@ pub const WAIT: &str = "coracle.dev/compose-wait";
 /// The type of a pod's condition, which is false while a Compose service is unhealthy. Its message has `CONTAINER=HEALTH` for each
 /// one whose check runs, with Docker's words.
 pub const HEALTH_CONDITION: &str = "ComposeServicesHealthy";
+/// The type of a pod's condition while a Compose service is paused. Its message has those containers' names, with spaces between them.
+pub const PAUSED_CONDITION: &str = "ComposeServicesPaused";
 
 /// Half of what an object's annotations may hold: about 600 images.
 const RECORD_BYTES_MAX: usize = 128 << 10;

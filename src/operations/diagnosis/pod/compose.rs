@@ -6,7 +6,7 @@ use crate::pod::pod_facts::{Lookup, PodFacts};
 use crate::problem::ObjectName;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, boolean, list, text};
-use coracle_object_status::compose::{is_ended_server, options};
+use coracle_object_status::compose::{is_ended_server, options, paused_containers};
 use coracle_records::compose::PROJECT;
 use coracle_records::compose_state::{RECORD, Wait};
 use serde_json::Value;
@@ -61,6 +61,18 @@ pub fn ended_server(facts: &PodFacts) -> Option<Cause> {
         .because("its service publishes a port, so it should keep running")
         .mend("keep the program in the foreground, or give the service `restart: always`")
         .command(part.logs(facts, false)),
+    )
+}
+
+pub fn paused(facts: &PodFacts) -> Option<Cause> {
+    let name = paused_containers(&facts.pod).next()?;
+    let service = options(&facts.pod)?.containers.remove(name)?.service;
+    let project = project_of(&facts.pod)?;
+    Some(
+        Cause::new(format!("service {service} is paused, and answers nobody"))
+            .in_container(name)
+            .mend("let it go on")
+            .command(format!("coracle compose -p {project} unpause {service}")),
     )
 }
 

@@ -47,7 +47,7 @@ pub fn diagnose(facts: &PodFacts) -> Vec<Cause> {
     }
     let mut causes = scheduling::node_problems(facts);
     causes.extend(compose::stranded_pod(facts));
-    if let Some(cause) = compose::ended_server(facts) {
+    if let Some(cause) = compose::ended_server(facts).or_else(|| compose::paused(facts)) {
         causes.push(cause);
         return causes;
     }

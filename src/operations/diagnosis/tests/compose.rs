@@ -2,7 +2,7 @@ use super::*;
 use coracle_object_status::{State, assess};
 use coracle_records::compose::{GATE, POD_OPTIONS, PROJECT};
 use coracle_records::compose_runs::{ROLE, SERVER};
-use coracle_records::compose_state::WAIT;
+use coracle_records::compose_state::{PAUSED_CONDITION, WAIT};
 
 fn service_pod(patch: &Value) -> Value {
     let options = json!({"containers": {"app": {"restart": "no"}}, "pinnedBy": "./media"});
@@ -34,7 +34,13 @@ fn pods_of_a_project_are_judged_and_explained() {
     let pinned =
         json!({"spec": {"nodeName": null, "nodeSelector": {"kubernetes.io/hostname": "pi"}}});
 
+    let paused = json!({"status": {"phase": "Running", "conditions": [
+        {"type": "Ready", "status": "True"},
+        {"type": PAUSED_CONDITION, "status": "True", "message": "app"},
+    ]}});
+
     for (patch, now, state, words) in [
+        (paused, NOW, State::Failed, "compose -p shop unpause"),
         (
             gated("dependency"),
             NOW,

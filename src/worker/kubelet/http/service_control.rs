@@ -1,9 +1,15 @@
-//! The parameters of `exec` that only Compose services have: restarts, signals, and another user.
+//! The parameters of `exec` that only Compose services have: restarts, signals, pauses, and another user.
 
 use super::{HttpError, Server, value};
 use crate::inventory::{PodView, RestartRequest};
-use coracle_records::compose_control::exec::{RESTART, SIGNAL, USER};
+use coracle_records::compose_control::exec::{PAUSE, RESTART, SIGNAL, USER};
 use coracle_runtime::RunId;
+use std::io;
+use std::time::Duration;
+
+/// A process freezes only after the disk access that it waits for.
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(20);
+const FREEZE_POLL: Duration = Duration::from_millis(20);
 
 fn require_service(view: &PodView, container: &str) -> Result<(), HttpError> {
     match crate::spec::compose::options(&view.pod, container) {
@@ -22,7 +28,7 @@ fn number(query: &[(String, String)], name: &str) -> Result<Option<i32>, HttpErr
     value(query, name).map(parse).transpose()
 }
 
-/// Returns whether the query asked for a restart or a signal.
+/// Returns whether the query asked for a restart, a signal or a pause.
 pub async fn run(
     server: &Server,
     view: &PodView,
@@ -30,7 +36,8 @@ pub async fn run(
     query: &[(String, String)],
 ) -> Result<bool, HttpError> {
     let (grace_seconds, signal) = (number(query, RESTART)?, number(query, SIGNAL)?);
-    if grace_seconds.or(signal).is_none() {
+    let pause = number(query, PAUSE)?;
+    if grace_seconds.or(signal).or(pause).is_none() {
         return Ok(false);
     }
     require_service(view, container)?;
@@ -50,7 +57,12 @@ pub async fn run(
         attempt,
     };
 
+    if let Some(pause) = pause {
+        set_paused(server, view, container, pause > 0).await?;
+    }
     if let Some(signal @ 1..) = signal {
+        // As under Docker, a signal ends a pause.
+        set_paused(server, view, container, false).await?;
         let sent = server.ctx.runtime.kill_container(uid, &run, signal).await;
         sent.map_err(|error| HttpError::internal(error.to_string()))?;
     }
@@ -61,6 +73,44 @@ pub async fn run(
             .restart(uid, RestartRequest { run, grace_seconds });
     }
     Ok(true)
+}
+
+async fn set_paused(
+    server: &Server,
+    view: &PodView,
+    container: &str,
+    is_paused: bool,
+) -> Result<(), HttpError> {
+    let Some(state) = view.containers.get(container).filter(|state| state.running) else {
+        return Ok(());
+    };
+    let cgroup = format!("{}/{}", crate::spec::resources::cgroup(&view.pod), state.id);
+    let limiter = server.ctx.runtime.limiter();
+    let uid = view.pod.metadata.uid.as_deref().unwrap_or_default();
+
+    let result = if is_paused {
+        let freezing = async {
+            while !limiter.freeze(&cgroup)? {
+                // The client may leave before this has ended.
+                server.pods.wake(uid);
+                tokio::time::sleep(FREEZE_POLL).await;
+            }
+            Ok(())
+        };
+        let frozen = tokio::time::timeout(FREEZE_TIMEOUT, freezing).await;
+        frozen.unwrap_or_else(|_| {
+            limiter.thaw(&cgroup)?;
+            Err(io::Error::other("a process hangs in the kernel"))
+        })
+    } else {
+        limiter.thaw(&cgroup)
+    };
+
+    server.pods.wake(uid);
+    let verb = if is_paused { "pause" } else { "unpause" };
+    result.map_err(|error| {
+        HttpError::internal(format!("cannot {verb} container \"{container}\": {error}"))
+    })
 }
 
 /// The user for a command. The API server checks Pod Security, and the node `runAsNonRoot`.

@@ -173,6 +173,13 @@ impl Pods {
         }
     }
 
+    /// Has a pod's worker look at its containers again.
+    pub fn wake(&self, uid: &str) {
+        if let Some(handle) = self.lock().get(uid) {
+            handle.desired.send_modify(|_| {});
+        }
+    }
+
     pub fn restart(&self, uid: &str, request: RestartRequest) {
         if let Some(handle) = self.lock().get(uid) {
             handle.desired.send_modify(|desired| {

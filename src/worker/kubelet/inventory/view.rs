@@ -47,6 +47,8 @@ pub struct ContainerView {
     pub has_started: bool,
     /// It is a Compose service that has ended for good.
     pub stays_ended: bool,
+    /// It is a Compose service that a person has paused.
+    pub is_paused: bool,
     /// The waiting reason in its status.
     pub waiting: Option<String>,
     /// Of the newest run; empty and 0 before the first one.
@@ -84,6 +86,7 @@ impl PodView {
                     }),
                     has_started: record.is_some_and(|r| r.in_current_sandbox),
                     stays_ended: record.is_some_and(ContainerRecord::stays_ended),
+                    is_paused: record.is_some_and(ContainerRecord::is_paused),
                     waiting: waiting(name),
                     id: record.map_or_default(|r| r.id().to_owned()),
                     started_ms: record.map_or(0, ContainerRecord::started_ms),

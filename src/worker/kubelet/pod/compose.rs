@@ -41,6 +41,8 @@ pub struct ServiceState {
     prompt_restarts: TokenBucket,
     /// Since when it has waited for its dependencies after a reboot.
     pub waits_since_ms: Option<i64>,
+    /// `coracle compose pause` has frozen its cgroup.
+    pub is_paused: bool,
     pub saved: SavedState,
 }
 
@@ -73,6 +75,10 @@ impl ContainerRecord {
             && self
                 .ended()
                 .is_some_and(|ended| Some(ended.attempt) == last_attempt)
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.is_running() && (self.service.as_ref()).is_some_and(|service| service.is_paused)
     }
 
     pub fn restarts_promptly(&self) -> bool {

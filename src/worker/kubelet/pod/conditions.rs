@@ -8,7 +8,7 @@ use super::restart::{could_restart_all, restarts_all};
 use super::state::{PodState, Sandbox};
 use crate::spec::containers;
 use coracle_object::pod::ContainerSpec;
-use coracle_records::compose_state::HEALTH_CONDITION;
+use coracle_records::compose_state::{HEALTH_CONDITION, PAUSED_CONDITION};
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -59,6 +59,10 @@ pub fn conditions(pod: &Pod, state: &PodState, phase: Phase, now: &Time) -> Vec<
         Some(verdict) => set(&mut list, HEALTH_CONDITION, verdict, generation, now),
         None => list.retain(|condition| condition.type_ != HEALTH_CONDITION),
     }
+    match services_paused(state) {
+        Some(verdict) => set(&mut list, PAUSED_CONDITION, verdict, generation, now),
+        None => list.retain(|condition| condition.type_ != PAUSED_CONDITION),
+    }
     if could_restart_all(pod) {
         let restarting = all_restarting(pod, state, phase);
         set(
@@ -70,6 +74,12 @@ pub fn conditions(pod: &Pod, state: &PodState, phase: Phase, now: &Time) -> Vec<
         );
     }
     list
+}
+
+fn services_paused(state: &PodState) -> Option<ConditionStatus> {
+    let paused = (state.containers.iter()).filter(|(_, record)| record.is_paused());
+    let names: Vec<&str> = paused.map(|(name, _)| name.as_str()).collect();
+    (!names.is_empty()).then(|| ConditionStatus::of(true, "", names.join(" ")))
 }
 
 /// Readiness alone does not tell a Compose service that starts from one that is unhealthy.

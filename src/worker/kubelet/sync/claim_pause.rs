@@ -409,11 +409,15 @@ async fn run_hooks(ctx: &Context, holder: &Pod, hook: &str) -> Result<(), String
             .unwrap_or_else(|_| ["sh", "-c", text].map(str::to_owned).to_vec());
         let uid = meta.uid.as_deref().unwrap_or_default();
         ctx.pauses.outlast(uid).await;
-        let running = crate::sync::hooks::run_exec(&ctx.runtime, uid, container, command);
-        let ran = timeout(HOOK_TIMEOUT, running).await.map_or_else(
-            |_| Err("it does not end".to_owned()),
-            |ran| ran.map_err(|(why, _)| why),
-        );
+        let running = async {
+            if (view.containers.get(container)).is_some_and(|state| state.is_paused) {
+                return Err("its service is paused".to_owned());
+            }
+            let ran = crate::sync::hooks::run_exec(&ctx.runtime, uid, container, command);
+            ran.await.map_err(|(why, _)| why)
+        };
+        let ran = timeout(HOOK_TIMEOUT, running).await;
+        let ran = ran.unwrap_or_else(|_| Err("it does not end".to_owned()));
         result = result.and(ran.map_err(|why| {
             format!(
                 "the hook {hook} of pod {} has failed: {why}",

@@ -245,6 +245,21 @@ impl Limiter {
         }
     }
 
+    /// Whether the cgroup itself was told to freeze, whatever its parents do.
+    pub fn is_freezing(&self, below: &str) -> io::Result<bool> {
+        let file = match self.layout {
+            Layout::Unified => "cgroup.freeze",
+            Layout::Legacy(_) => "freezer.self_freezing",
+        };
+        let Some(directory) = self.directory("freezer", below) else {
+            return Ok(false);
+        };
+        match fs::read_to_string(directory.join(file)) {
+            Err(_) if !directory.try_exists()? => Ok(false),
+            state => Ok(state?.trim() == "1"),
+        }
+    }
+
     pub fn thaw(&self, below: &str) -> io::Result<()> {
         let Some(directory) = self.directory("freezer", below) else {
             return Ok(());

@@ -164,6 +164,11 @@ pub async fn running_pod_uid(
             "unable to upgrade connection: container not found (\"{container}\")"
         )));
     }
+    if state.is_paused {
+        return Err(HttpError::bad_request(format!(
+            "container \"{container}\" is paused: run `coracle compose unpause` first"
+        )));
+    }
     Ok(view.pod.metadata.uid.clone().unwrap_or_default())
 }
 

@@ -3,6 +3,7 @@
 mod compose;
 mod compose_claim;
 mod compose_files;
+mod compose_pause;
 mod compose_start;
 mod container;
 mod devices;

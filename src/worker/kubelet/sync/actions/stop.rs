@@ -18,6 +18,7 @@ use std::path::PathBuf;
 impl Worker {
     /// Records the event `Killing` and starts the `preStop` hook.
     pub(crate) fn begin_stop(&mut self, name: &str, attempt: u32, hook: bool) {
+        self.end_pause(name);
         let Some((init, container)) = self.container(name) else {
             return;
         };
@@ -43,6 +44,7 @@ impl Worker {
         };
         // Hooks end before the signal; this one has used up its time.
         self.abort_hook(name);
+        self.end_pause(name);
         let signal = if kill {
             nix::libc::SIGKILL
         } else {

@@ -77,6 +77,11 @@ impl Probes {
             if !record.is_up() {
                 continue;
             }
+            // It cannot answer, and keeps its health until it goes on.
+            if record.is_paused() {
+                self.watched.remove(&container.name);
+                continue;
+            }
             let attempt = *attempt;
             if !self.watched.contains_key(&container.name) {
                 let started = record.as_started(container);

@@ -375,6 +375,7 @@ impl Worker {
             self.collect_termination_messages();
             self.abort_orphaned_hooks();
         }
+        self.observe_pauses();
         let ends = self.state.termination.is_some()
             || self.state.shutdown_deadline_ms.is_some()
             || self.state.restart_deadline_ms.is_some()

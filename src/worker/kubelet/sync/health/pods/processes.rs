@@ -80,7 +80,7 @@ impl History {
                 .cgroup(&crate::spec::resources::cgroup(&view.pod)),
         };
         let pids_max = pod.number("pids.max", "")?;
-        let is_paused = ctx.pauses.is_paused(&view.pod);
+        let is_in_backup = ctx.pauses.is_paused(&view.pod);
         let mut before = std::mem::take(&mut self.0);
 
         // Without ephemeral containers, which are for debugging.
@@ -93,6 +93,7 @@ impl History {
             else {
                 continue;
             };
+            let is_paused = is_in_backup || container.is_paused;
             let cgroup = Cgroup {
                 layout,
                 path: format!("{}/{}", pod.path, container.id),
