@@ -161,6 +161,19 @@ fn down_with_volumes_keeps_the_data_of_binds() {
     let script = "ls /db; ls /unnamed; cat /data/seed; echo 1 >/data/seed; touch /data/new";
     assert_eq!(up_and_run(script), "2\n");
     by_name("down -v -t 1").must_say("./data/new");
+
+    // A renewed volume without a name keeps its old files in the claim.
+    up_and_run("touch /unnamed/old");
+    compose(&node, &file, &["up", "--no-start", "-V", "-t", "1"]).must();
+    let old = directory.path().join("old");
+    compose(
+        &node,
+        &file,
+        &["export", "replaced/1", &old.to_string_lossy()],
+    )
+    .must();
+    assert!(old.join("unnamed/old").exists());
+
     by_name("down -v --binds").must_say("Deleted claim");
 }
 

@@ -77,9 +77,17 @@ fn only_down_with_volumes_deletes_data() {
     by_file("up -d --host-path /mistyped").must_fail_with("no service mounts");
     by_name("kill -s HUP setup").must_fail_with("no signal was sent");
 
-    by_name("down -v app").must_fail_with("share one claim");
+    by_name("pause app").must();
+    by_name("ps --format {{.Service}}={{.State}}").must_say("app=paused");
+    by_name("exec app true").must_fail_with("is paused");
+    node.coracle(&["status"])
+        .must_fail_with("Service app is paused");
+
+    // `setup` has the same volume.
+    by_name("down -v --binds app").must_fail_with("all services share");
+    by_name("down -v app").must();
     by_name("down").must_say("The data stays");
-    assert_eq!(by_name("ps -a --services").must().stdout, "");
+    assert_eq!(by_name("ps -a --services").must().stdout, "\n");
     by_file("up -d").must();
     assert_eq!(runs(), 3);
 

@@ -74,7 +74,7 @@ pub struct File {
     pub disabled: BTreeSet<String>,
     /// Each service's dependencies with `restart: true`.
     pub restarts_with: BTreeMap<String, BTreeSet<String>>,
-    /// The paths in the claim of the named volumes that belong to the project.
+    /// The paths in the claim of the named volumes that belong to the project, or only to the services that the order names.
     pub volumes: Vec<String>,
     /// The paths in the claim whose source is a file in the project's directory. Only a deletion needs them.
     pub sources: BTreeSet<String>,
@@ -84,7 +84,7 @@ pub struct File {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Deletion {
-    /// The claim goes too, unless it has other data. [`Verb::Prune`] deletes only its services' volumes without a name.
+    /// The claim goes too, unless it has other data, or the order names services. [`Verb::Prune`] deletes only its services' volumes without a name.
     Volumes,
     Claim,
 }

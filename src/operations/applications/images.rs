@@ -91,6 +91,28 @@ impl Present {
     }
 }
 
+/// The next pods with these references get the images that the names then have.
+pub async fn forget(objects: Objects<'_>, references: &[String]) -> Result<(), anyhow::Error> {
+    let name = objects.namespace;
+    let mut conflicts = 0;
+    loop {
+        let Some(namespace) = objects.find(NAMESPACE, name).await? else {
+            return Ok(());
+        };
+        let mut record = ProjectRecord::parse(annotation(&namespace, RECORD))
+            .with_context(|| format!("annotation {RECORD} of namespace {name} is damaged"))?;
+        (record.images).retain(|entry| !references.contains(&entry.reference));
+
+        let mut patch = record.patch();
+        let version = text(&namespace, "/metadata/resourceVersion");
+        patch.set(["metadata", "resourceVersion"], version);
+        match objects.patch(NAMESPACE, name, &patch).await {
+            Err(error) if error.is_conflict() && conflicts < CONFLICTS_MAX => conflicts += 1,
+            result => return result.map(drop).context("cannot forget the images"),
+        }
+    }
+}
+
 pub(crate) fn tagged<'a>(
     images: &'a [Image],
     reference: &str,

@@ -161,7 +161,7 @@ pub async fn until_one_off_starts(
 fn has_reached(workload: &Workload, goal: Goal) -> bool {
     let is_done = |container: &Container| match goal {
         _ if matches!(container.state, State::Stopped | State::Created) => true,
-        Goal::Started => container.state.has_started(),
+        Goal::Started => meets(container, Condition::Started),
         Goal::Healthy => container.is_ready() || container.state == State::Exited(0),
         Goal::Stopped => false,
     };
@@ -299,7 +299,7 @@ fn gate_failure(gated: &Container, all: &[Workload], now: i64) -> Option<Failure
 
 fn meets(container: &Container, wanted: Condition) -> bool {
     match wanted {
-        Condition::Started => container.state.has_started(),
+        Condition::Started => container.state.has_started() && container.state != State::Paused,
         Condition::Healthy => container.is_ready(),
         Condition::Completed => container.state == State::Exited(0),
     }
@@ -314,6 +314,7 @@ fn container_failure(container: &Container, wanted: Condition, now: i64) -> Opti
     match container.state {
         _ if meets(container, wanted) => None,
         State::Unknown => fail("is on a node that is not ready", SCHEDULING_GRACE),
+        State::Paused => fail("is paused", SHORT_GRACE),
         State::Blocked => fail("cannot start", SHORT_GRACE),
         State::Starting if is_unschedulable => fail("fits on no node", SCHEDULING_GRACE),
         State::Starting if assess("Pod", &container.pod, now).has_failed() => {

@@ -7,7 +7,7 @@ use coracle_client::status_texts::PULL_ADVANCES;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::time::unix_seconds;
-use coracle_object_status::compose::{Health, health};
+use coracle_object_status::compose::{Health, health, paused_containers};
 use coracle_records::compose::{POD_OPTIONS, PodOptions, Restart, SERVICE};
 use coracle_records::compose_control::{ONE_OFF, STOP, Stop};
 use coracle_records::compose_runs::{FINISHED, ONE_SHOT, ROLE, RUN};
@@ -36,7 +36,7 @@ pub fn stop_of(pod: &Value) -> Option<Stop> {
     serde_json::from_str(annotation(pod, STOP)?).ok()
 }
 
-pub(crate) fn is_finished(pod: &Value) -> bool {
+pub fn is_finished(pod: &Value) -> bool {
     matches!(text(pod, "/status/phase"), "Failed" | "Succeeded")
 }
 
@@ -252,6 +252,7 @@ pub enum State {
     /// Its image, its settings or its program keep it from starting.
     Blocked,
     Running,
+    Paused,
     /// It was running when its node last reported.
     Unknown,
     Restarting(i64),
@@ -267,10 +268,13 @@ impl State {
         // For a lost node, the leader changes only the condition Ready.
         let is_lost = has_condition(pod, "ContainersReady") && !has_condition(pod, "Ready");
 
+        let is_paused = paused_containers(pod).any(|name| name == text(status, "/name"));
+
         match text(status, "/state/waiting/reason") {
             _ if is_stopping(pod) => State::Stopping,
             _ if !list(pod, "/spec/schedulingGates").is_empty() => State::Waiting,
             _ if present(status, "/state/running") && is_lost => State::Unknown,
+            _ if present(status, "/state/running") && is_paused => State::Paused,
             _ if present(status, "/state/running") => State::Running,
             _ if text(status, "/state/terminated/reason") == "StartError" => State::Blocked,
             // With the other policies, a container that will run again is reported as waiting.
@@ -289,7 +293,7 @@ impl State {
     pub fn has_started(self) -> bool {
         matches!(
             self,
-            State::Running | State::Restarting(_) | State::Exited(_)
+            State::Running | State::Paused | State::Restarting(_) | State::Exited(_)
         )
     }
 
@@ -349,6 +353,15 @@ impl Container {
         integer(&self.status, "/restartCount")
     }
 
+    /// That of its last run. `None`: it has not ended, or the pod that knew it is gone.
+    pub fn exit_code(&self) -> Option<i64> {
+        match self.state {
+            State::Restarting(code) | State::Exited(code) => Some(code),
+            State::Stopped => self.status.pointer("/state/terminated/exitCode")?.as_i64(),
+            _ => None,
+        }
+    }
+
     /// `None`: it does not run, or is not known to have a health check.
     pub fn health(&self, now: i64) -> Option<Health> {
         health(&self.pod, &self.name, now).filter(|_| self.state == State::Running)
@@ -373,6 +386,7 @@ impl Container {
             (State::Running, Some(Health::Starting)) => "Up (health: starting)".to_owned(),
             (State::Running, Some(Health::Healthy)) => "Up (healthy)".to_owned(),
             (State::Running, Some(Health::Unhealthy)) => "Up (unhealthy)".to_owned(),
+            (State::Paused, _) => "Up (Paused)".to_owned(),
             (State::Restarting(code), _) => format!("Restarting ({code})"),
             (State::Exited(code), _) => format!("Exited ({code})"),
             (State::Unknown, _) => "Unknown (its node is not ready)".to_owned(),

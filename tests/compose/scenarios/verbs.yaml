@@ -289,3 +289,75 @@ ps-for-scripts:
     compose ps --all --status exited --services
     compose ps --format json | jq -c '[.Service, .Image, .Publishers[0].PublishedPort, .Publishers[0].TargetPort]'
     compose ls | grep -c "^${PWD##*/} "
+
+# A backup script freezes the database, copies its volume, and lets it go on.
+pause-for-a-backup:
+  compose: {services: {a: {volumes: ["data:/data", "./out:/out"], command: [sh, -c, "while :; do echo >> /out/ticks; sleep 0.1; done"]}}, volumes: {data: {}}}
+  run: |
+    ticks() { before=$(wc -l < out/ticks); sleep 1; works test "$(wc -l < out/ticks)" -gt "$before"; }
+    q up -d
+    inside a 'echo row > /data/db'
+    q pause
+    compose ps --filter status=paused --format '{{.Service}} {{.State}}'
+    ticks
+    q pause
+    q cp a:/data/db saved
+    cat saved
+    q unpause
+    ticks
+    q unpause
+
+# Whatever ends a container also ends its pause.
+paused-service-ends:
+  run: |
+    q up -d
+    for verb in stop kill restart 'up -d --force-recreate'; do
+      q pause
+      q $verb
+      compose ps --all --format '{{.State}} {{.ExitCode}}'
+      q start
+    done
+    q pause
+    q up -d
+    q down
+
+# An installer puts the configuration into a container before its first start, and takes a file out after its stop.
+cp-before-the-first-start:
+  compose: {services: {a: {volumes: [/data]}}}
+  files: {app.conf: "name home\n"}
+  run: |
+    q create
+    q cp app.conf a:/etc/app.conf
+    q cp app.conf a:/data/
+    compose ps --all --format '{{.State}}'
+    q start
+    inside a 'cat /etc/app.conf /data/app.conf; echo own > /etc/own'
+    q stop
+    q cp a:/etc/own .
+    cat own
+    q start
+    inside a 'cat /etc/own'
+
+# The flags of an update script that runs from cron.
+flags-of-an-update-script:
+  compose: {services: {a: {environment: {V: "${V:-1}"}, ports: ["8249:80"]}}}
+  run: |
+    q build --pull
+    q --progress quiet --ansi never up -d --build --quiet-pull
+    q stop
+    V=2 q up -d --no-recreate
+    inside a 'echo $V'
+    V=2 q up -d -t 1
+    inside a 'echo $V'
+    compose port a 80
+    q port a 81
+    q down --rmi local
+
+# A CI job runs its tests beside a database, and fails with them.
+exit-code-of-the-tests:
+  compose: {services: {tests: {command: sh -c 'sleep 1; exit 3', depends_on: [db]}, db: {}}}
+  run: |
+    q config
+    compose up --exit-code-from tests >&2
+    echo $?
+    running

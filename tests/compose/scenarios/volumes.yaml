@@ -128,3 +128,31 @@ changed-secret-after-restart:
     echo new > key.txt
     q restart
     inside a 'cat /run/secrets/key'
+
+# An application keeps its code in a volume without a name, and an update must renew it.
+unnamed-volume-starts-afresh:
+  compose: {services: {a: {image: "busybox:volume", volumes: ["db:/db"]}}, volumes: {db: {}}}
+  run: |
+    q up -d
+    inside a 'touch /data/old /db/kept'
+    q down
+    q up -d
+    inside a 'find /data /db -type f; touch /data/second'
+    q up -d -V
+    inside a 'find /data /db -type f'
+
+# Immich: `down -v` of the cache must spare the photos.
+reset-of-one-service:
+  compose:
+    services:
+      cache: {volumes: ["cache:/cache", "both:/both"]}
+      app: {volumes: ["photos:/photos", "both:/both"]}
+    volumes: {cache: {}, photos: {}, both: {}}
+  run: |
+    q up -d
+    inside cache 'touch /cache/entry /both/shared'
+    inside app 'touch /photos/photo'
+    q down -v cache
+    q up -d
+    inside cache 'find /cache /both -type f'
+    inside app 'ls /photos'

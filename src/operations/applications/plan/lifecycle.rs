@@ -58,7 +58,7 @@ pub(super) fn kill(selection: &Selection<'_>) -> Result<Draft, anyhow::Error> {
     let mut workloads = selection.to_stop(&mut draft)?;
     workloads.retain(|workload| {
         let mut states = workload.containers.iter().map(|container| container.state);
-        states.any(|state| matches!(state, State::Running | State::Restarting(_)))
+        states.any(|state| matches!(state, State::Running | State::Paused | State::Restarting(_)))
     });
 
     draft.change("These are killed", &workloads);

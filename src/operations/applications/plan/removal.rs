@@ -5,9 +5,9 @@ use super::{Draft, names};
 use crate::data::{Deletion, Extent};
 use crate::project::{Project, name_of};
 use crate::task::Step;
-use crate::workload::{Workload, dependants_first};
+use crate::workload::{Workload, dependants_first, is_finished};
 use anyhow::{bail, ensure};
-use coracle_compose::names::anonymous_directory;
+use coracle_compose::names::{anonymous_directory, object_name, volume_path};
 use coracle_kubelet::compose_claim::down::ALL_VOLUMES;
 use coracle_object::json_fields::{Fields, list, text};
 use coracle_orders::application::{self, Compose};
@@ -16,7 +16,7 @@ use coracle_records::compose_volumes::{VOLUMES_FROM, VolumesFrom};
 use coracle_restores::objects::{CLAIM, annotation, is_terminating};
 use coracle_restores::search::ReadyNodes;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 async fn own_claim(project: &Project) -> Result<Option<Value>, anyhow::Error> {
@@ -54,9 +54,8 @@ pub(super) async fn remove(selection: &Selection<'_>) -> Result<Draft, anyhow::E
         "only the services of a Compose project are removed this way"
     );
     ensure!(
-        options.deletion.is_none() || !selection.is_named(),
-        "--volumes cannot be limited to services, which share one claim: `coracle compose rm -sv SERVICE` deletes a service's volumes \
-         without a name, and `coracle compose run --rm --entrypoint find SERVICE DIRECTORY -mindepth 1 -delete` empties a named one"
+        options.deletion != Some(application::Deletion::Claim) || !selection.is_named(),
+        "--binds deletes the claim that all services share: leave it out to delete only these services' volumes"
     );
     selection.ensure_whole()?;
 
@@ -101,6 +100,15 @@ pub(super) async fn remove(selection: &Selection<'_>) -> Result<Draft, anyhow::E
     };
 
     ensure_no_other_user(project).await?;
+    if selection.is_named() {
+        if let Some(claim) = claim.filter(has_volume) {
+            ensure_reachable(project, &claim).await?;
+            let extent = own_volumes(selection, &removed, &mut draft).await?;
+            draft.steps.push(deletion(Some(&claim), extent));
+        }
+        return Ok(draft);
+    }
+
     let binds = wanted == application::Deletion::Claim;
     let extent = match claim.as_ref().filter(|claim| !binds && has_volume(claim)) {
         Some(claim) => {
@@ -163,6 +171,57 @@ fn volumes(options: &Compose, removed: &[&Workload]) -> Extent {
         paths,
         sources: file.sources.clone(),
     }
+}
+
+/// The volumes of the named services. As under Docker, one stays while another container has it.
+async fn own_volumes(
+    selection: &Selection<'_>,
+    removed: &[&Workload],
+    draft: &mut Draft,
+) -> Result<Extent, anyhow::Error> {
+    let services = &selection.order.names;
+    let mut paths = BTreeSet::from_iter(anonymous_volumes(services));
+    match selection.file() {
+        Some(file) => paths.extend(file.volumes.iter().cloned()),
+        None => paths.extend(removed.iter().flat_map(|workload| named_volumes(workload))),
+    }
+
+    let mut deployments = names(removed);
+    deployments.extend(services.iter().map(|service| object_name(service)));
+    let mut one_offs = selection.application.project.one_offs().await?;
+    one_offs.retain(|one_off| !one_off.pods.iter().all(is_finished));
+
+    for other in selection.application.services.iter().chain(&one_offs) {
+        if deployments.iter().any(|name| name == other.name()) {
+            continue;
+        }
+        for path in paths.clone() {
+            if mounts_any(other, std::slice::from_ref(&path))? {
+                let note = format!("{path} stays, because {} uses it.", other.name());
+                draft.preview.notes.push(note);
+                paths.remove(&path);
+            }
+        }
+    }
+
+    draft.describe(
+        "These volumes are deleted",
+        paths.iter().map(String::as_str),
+    );
+    Ok(Extent::Paths {
+        paths: Vec::from_iter(paths),
+        deployments,
+    })
+}
+
+fn named_volumes(workload: &Workload) -> Vec<String> {
+    let containers = workload.containers.iter();
+    let mounts = containers.flat_map(|container| list(&container.spec, "/volumeMounts"));
+    mounts
+        .filter(|mount| text(mount, "/name") == compose::CLAIM)
+        .filter_map(|mount| text(mount, "/subPath").strip_prefix(&volume_path("")))
+        .filter_map(|path| path.split('/').next().map(volume_path))
+        .collect()
 }
 
 pub(super) async fn prune(selection: &Selection<'_>) -> Result<Draft, anyhow::Error> {

@@ -2,6 +2,8 @@
 
 use super::context::{Context, names_in, warn};
 use super::options::{Remembered, TranslateArgs};
+use super::refused_flags::RefusedFlags;
+use anyhow::Context as _;
 use coracle_compose::plan::{Survey, Wanted};
 use coracle_compose::translate::translate;
 use coracle_compose::{Disk, Project};
@@ -10,6 +12,7 @@ use coracle_kubectl::print::{document, output};
 use coracle_manifests::compose::change::new_seed;
 use coracle_object::json_fields::Fields;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -18,7 +21,7 @@ pub struct ConfigArgs {
     #[arg(value_name = "SERVICE")]
     selected: Vec<String>,
     /// Format of the file or the objects.
-    #[arg(long, default_value = "yaml", conflicts_with = "names")]
+    #[arg(long, default_value = "yaml")]
     format: Format,
     /// Only check the file. With --objects, also check that Coracle can run it.
     #[arg(short, long)]
@@ -38,11 +41,19 @@ pub struct ConfigArgs {
     /// List the profiles.
     #[arg(long, group = "names")]
     profiles: bool,
+    /// List the variables that the file can use, with their values.
+    #[arg(long, group = "names")]
+    environment: bool,
+    /// Write to this file instead of standard output.
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
     /// Print the Kubernetes objects, Secrets included. The flags of an earlier `up` do not apply, and binds are copied by default.
     #[arg(long, conflicts_with = "names")]
     objects: bool,
     #[command(flatten)]
     translate: TranslateArgs,
+    #[command(flatten)]
+    _refused: RefusedFlags,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -65,8 +76,11 @@ pub fn run(args: &ConfigArgs, context: &Context) -> Outcome {
         (None, Format::Json) => project.to_json(),
     };
 
-    if !args.quiet {
-        output::write_bytes(text.as_bytes());
+    match &args.output {
+        _ if args.quiet => {}
+        Some(file) => std::fs::write(file, text)
+            .with_context(|| format!("cannot write {}", file.display()))?,
+        None => output::write_bytes(text.as_bytes()),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -91,6 +105,16 @@ fn names(args: &ConfigArgs, project: &Project) -> Option<Vec<String>> {
                 .collect(),
         ),
         ConfigArgs { profiles: true, .. } => Some(project.profiles()),
+        ConfigArgs {
+            environment: true, ..
+        } => {
+            let variables = project.environment.iter();
+            Some(
+                variables
+                    .map(|(name, value)| format!("{name}={value}"))
+                    .collect(),
+            )
+        }
         _ => None,
     }
 }

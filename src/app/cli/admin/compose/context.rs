@@ -1,6 +1,7 @@
 //! Finds the project that a command is about.
 
 use super::deployed::Deployed;
+use super::display::DisplayArgs;
 use anyhow::Context as _;
 use coracle_compose::files::read_limited;
 use coracle_compose::load::FILE_BYTES_MAX;
@@ -18,7 +19,7 @@ pub struct ProjectArgs {
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
     /// Where relative paths start; default: the directory of the first file.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", alias = "workdir")]
     project_directory: Option<PathBuf>,
     /// Read variables from this file instead of `.env`.
     #[arg(long, value_name = "FILE")]
@@ -30,11 +31,16 @@ pub struct ProjectArgs {
 
 pub struct Context {
     pub client: ClientArgs,
+    pub display: DisplayArgs,
     options: LoadOptions,
 }
 
 impl Context {
-    pub fn new(args: ProjectArgs, client: ClientArgs) -> Result<Context, anyhow::Error> {
+    pub fn new(
+        args: ProjectArgs,
+        display: DisplayArgs,
+        client: ClientArgs,
+    ) -> Result<Context, anyhow::Error> {
         let mut standard_input = Vec::new();
         if args.file.iter().any(|file| file.as_os_str() == "-") {
             standard_input = read_limited(std::io::stdin(), FILE_BYTES_MAX)
@@ -55,7 +61,11 @@ impl Context {
             environment: environment.collect(),
             ..LoadOptions::default()
         };
-        Ok(Context { client, options })
+        Ok(Context {
+            client,
+            display,
+            options,
+        })
     }
 
     /// Loads these services and their dependencies, or else all enabled ones. Prints the warnings.

@@ -7,6 +7,8 @@ pub use coracle_applications::project::*;
 use coracle_applications::workload::{Container, Workload};
 use coracle_compose::names;
 use coracle_kubectl::connect::{ClientArgs, Session};
+use coracle_object::json_fields::Fields;
+use coracle_records::compose_control::ONE_OFF;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -62,6 +64,36 @@ impl Deployed {
 
         workloads.retain(|workload| workload.services().any(|name| is_selected(services, name)));
         Ok(workloads)
+    }
+
+    /// The services that are no longer in the file.
+    pub async fn orphans(
+        &self,
+        file: &coracle_compose::Project,
+    ) -> Result<Vec<String>, anyhow::Error> {
+        let mut workloads = self.workloads().await?;
+        workloads.retain(|workload| !workload.services().any(|name| is_declared(file, name)));
+        Ok(workloads
+            .iter()
+            .flat_map(Workload::services)
+            .cloned()
+            .collect())
+    }
+
+    /// Docker's name of the container.
+    pub fn container_name(&self, container: &Container) -> String {
+        let of_file = self
+            .file
+            .as_ref()
+            .filter(|_| label(&container.pod, ONE_OFF).is_empty());
+        let service = of_file.map(|file| {
+            let disabled = file.disabled_services.get(&container.service);
+            disabled.unwrap_or(file.model.field(["services", &container.service]))
+        });
+        match service.and_then(|service| service.field("container_name").as_str()) {
+            Some(name) => name.to_owned(),
+            None => format!("{}-{}", self.name, container.title()),
+        }
     }
 
     /// The containers of these services, or else all.

@@ -2,6 +2,7 @@
 
 use super::context::Context;
 use super::deployed::Deployed;
+use super::refused_flags::RefusedFlags;
 use anyhow::{Context as _, bail, ensure};
 use clap::ArgAction;
 use coracle_applications::workload::{Container, State};
@@ -40,23 +41,28 @@ pub struct ExecArgs {
     /// Run the command as this user, if Pod Security would allow a pod of that user.
     #[arg(short, long, value_name = "USER[:GROUP]")]
     user: Option<String>,
+    #[command(flatten)]
+    _refused: RefusedFlags,
     /// The service, the command and its arguments.
     #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 2.., trailing_var_arg = true)]
     words: Vec<String>,
 }
 
 /// All of them, or the one with this index. There is at least one.
-pub async fn running_containers(
+async fn running_containers(
     deployed: &Deployed,
     service: &str,
     index: Option<usize>,
 ) -> Result<Vec<Container>, anyhow::Error> {
     let mut containers = deployed.containers(&[service.to_owned()]).await?;
-    containers.retain(|container| {
-        container.state == State::Running && index.is_none_or(|index| index == container.index)
-    });
+    containers.retain(|container| index.is_none_or(|index| index == container.index));
+    let is_paused = containers
+        .iter()
+        .any(|container| container.state == State::Paused);
+    containers.retain(|container| container.state == State::Running);
     match index {
         _ if !containers.is_empty() => Ok(containers),
+        _ if is_paused => bail!("service {service} is paused: run `coracle compose unpause` first"),
         None => bail!("service {service} is not running"),
         Some(index) => bail!("service {service} has no running container {index}"),
     }

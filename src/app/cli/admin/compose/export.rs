@@ -6,26 +6,33 @@ use super::deployed::Deployed;
 use super::import::{claim_path, ensure_stopped};
 use super::options::TranslateArgs;
 use super::plan::{Plan, Purpose};
+use super::refused_flags::{EXPORT, RefusedFlags};
 use crate::admin::volume::transfer::destination::Destination;
 pub use crate::admin::volume::transfer::destination::{check_target, has_data};
 use anyhow::{Context as _, ensure};
 use coracle_kubectl::Outcome;
-use coracle_kubelet::compose_claim::import::SEND;
+use coracle_kubelet::compose_claim::import::{REPLACED, SEND};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
 pub struct ExportArgs {
-    /// A volume's name, a bind's source such as `./data`, or `SERVICE:/PATH` for a volume without a name.
+    /// A volume's name, a bind's source such as `./data`, `SERVICE:/PATH` for a volume without a name, or data that was set aside, such as `replaced/1`.
     source: String,
     /// A local directory or file, such as `/var/lib/docker/volumes/NAME/_data`.
-    target: PathBuf,
+    target: Option<PathBuf>,
     /// If the target has data, move that to `TARGET.replaced-NUMBER`.
     #[arg(long)]
     replace: bool,
+    #[command(flatten)]
+    _refused: RefusedFlags,
 }
 
 pub async fn run(args: &ExportArgs, context: &Context) -> Outcome {
+    let target = args
+        .target
+        .as_ref()
+        .with_context(|| format!("name a target: {EXPORT}"))?;
     let project = context.load(&[])?;
     let services = names_in(&project, "services");
     let plan = Plan::for_project(
@@ -36,7 +43,11 @@ pub async fn run(args: &ExportArgs, context: &Context) -> Outcome {
         Purpose::Export,
     )
     .await?;
-    let path = claim_path(&plan, &args.source)?;
+    let path = if args.source.starts_with(&format!("{REPLACED}/")) {
+        args.source.clone()
+    } else {
+        claim_path(&plan, &args.source)?
+    };
     ensure!(
         plan.deployed.has_claim().await?,
         "project {} has no claim",
@@ -44,7 +55,7 @@ pub async fn run(args: &ExportArgs, context: &Context) -> Outcome {
     );
     ensure_stopped(&plan.deployed).await?;
 
-    let has_data = copy(&plan.deployed, &path, &args.target, args.replace).await?;
+    let has_data = copy(&plan.deployed, &path, target, args.replace).await?;
     ensure!(has_data, "{path} in the project's claim has no data");
     Ok(ExitCode::SUCCESS)
 }

@@ -1,6 +1,7 @@
 //! `coracle compose images`: lists the images of the project's containers.
 
 use super::context::Context;
+use super::node_images::started_image;
 use crate::admin::image;
 use coracle_applications::node_images;
 use coracle_applications::workload::Container;
@@ -42,7 +43,7 @@ struct Row {
 }
 
 impl Row {
-    fn new(project: &str, container: &Container, stored: &[Image]) -> Row {
+    fn new(container_name: String, container: &Container, stored: &[Image]) -> Row {
         let reference = text(&container.spec, "/image");
         let (name, _) = reference.split_once('@').unwrap_or((reference, ""));
         // A colon before a slash separates the registry's port.
@@ -52,12 +53,10 @@ impl Row {
             .unwrap_or((name, "latest"));
 
         let started = text(&container.status, "/imageID");
-        let image = stored.iter().find(|image| {
-            image.id == started || image.digests.iter().any(|digest| digest == started)
-        });
+        let image = started_image(container, stored);
         Row {
             id: image.map_or(started, |image| &image.id).to_owned(),
-            container_name: format!("{project}-{}", container.title()),
+            container_name,
             repository: repository.to_owned(),
             tag: tag.to_owned(),
             size: image.map(|image| image.size_bytes),
@@ -83,7 +82,7 @@ pub async fn run(args: &ImagesArgs, context: &Context) -> Outcome {
             by_node.insert(node.to_owned(), stored.unwrap_or_default());
         }
         rows.push(Row::new(
-            &deployed.name,
+            deployed.container_name(&container),
             &container,
             by_node.get(node).map_or(&[], Vec::as_slice),
         ));

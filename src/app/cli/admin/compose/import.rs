@@ -61,6 +61,11 @@ pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
         .metadata()
         .with_context(|| format!("cannot read {}", args.source.display()))?;
 
+    // Otherwise the next `up` would set the imported data aside.
+    if let Some((service, _)) = args.target.split_once(':').filter(|_| !is_bind) {
+        let live = plan.deployed.workloads().await?;
+        super::unnamed_volumes::renew_removed(&plan.deployed, &[service.to_owned()], &live).await?;
+    }
     plan.create_claim().await?;
     // Until `up` has converted a local claim, its volume decides the node.
     let node = plan

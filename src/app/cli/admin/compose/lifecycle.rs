@@ -1,14 +1,15 @@
 //! `coracle compose stop`, `start`, `restart` and `kill`.
 
-use super::context::Context;
+use super::context::{Context, names_in};
 use super::deployed::Deployed;
 use super::edited_files::EditedFilesArgs;
 use super::orders::{self, carry_out};
-use super::{restore, wait};
+use super::wait::Goal;
+use super::{pause, restore, wait};
 use crate::admin::operation;
 use anyhow::ensure;
 use coracle_applications::restart::control;
-use coracle_applications::workload::State;
+use coracle_applications::workload::{State, Workload};
 use coracle_kubectl::Outcome;
 use coracle_orders::application::{Compose, Order, Verb};
 use coracle_records::compose_control::exec::SIGNAL;
@@ -44,6 +45,12 @@ impl StopArgs {
 pub struct StartArgs {
     #[command(flatten)]
     selection: ServiceArgs,
+    /// Return when the services are healthy.
+    #[arg(long)]
+    wait: bool,
+    /// With --wait, fail if they need longer than this to become healthy; 0 means no limit.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait_timeout: u64,
     #[command(flatten)]
     edited_files: EditedFilesArgs,
 }
@@ -66,6 +73,9 @@ pub struct KillArgs {
     /// A name such as HUP, or a number. After KILL the service stays stopped.
     #[arg(short, long, default_value = "KILL", value_parser = parse_signal)]
     signal: i32,
+    /// Include the services that are no longer in the file.
+    #[arg(long)]
+    remove_orphans: bool,
 }
 
 fn parse_signal(text: &str) -> Result<i32, &'static str> {
@@ -88,7 +98,15 @@ pub async fn start(args: &StartArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
     let services = &args.selection.services;
     let order = orders::order(&deployed, Verb::Start, services, Compose::default());
-    start_with(order, &deployed, &args.edited_files, context).await
+    let started = start_with(order, &deployed, &args.edited_files, context).await?;
+
+    if args.wait {
+        let workloads = deployed.select(services).await?;
+        let names: Vec<&str> = workloads.iter().map(Workload::name).collect();
+        let healthy = wait::until(&deployed, &names, Goal::Healthy);
+        wait::at_most(&deployed, args.wait_timeout, healthy).await?;
+    }
+    Ok(started)
 }
 
 pub async fn restart(args: &RestartArgs, context: &Context) -> Outcome {
@@ -124,7 +142,16 @@ async fn start_with(
 
 pub async fn kill(args: &KillArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
-    let named = &args.selection.services;
+    let mut named = args.selection.services.clone();
+    if let Some(file) = deployed.file.as_ref().filter(|_| args.remove_orphans) {
+        let orphans = deployed.orphans(file).await?;
+        if named.is_empty() && !orphans.is_empty() {
+            named = names_in(file, "services");
+        }
+        named.extend(orphans);
+    }
+    let named = &named;
+
     if args.signal == Signal::SIGKILL as i32 {
         deployed.ensure_exists()?;
         let order = orders::order(&deployed, Verb::Kill, named, Compose::default());
@@ -133,12 +160,12 @@ pub async fn kill(args: &KillArgs, context: &Context) -> Outcome {
     }
 
     let mut running = deployed.containers(named).await?;
-    running.retain(|container| container.state == State::Running);
+    running.retain(|container| matches!(container.state, State::Running | State::Paused));
     ensure!(
         !running.is_empty(),
         "no container is running, so no signal was sent"
     );
-    for service in named {
+    for service in &args.selection.services {
         ensure!(
             running
                 .iter()
@@ -147,13 +174,17 @@ pub async fn kill(args: &KillArgs, context: &Context) -> Outcome {
         );
     }
 
-    for container in running {
+    for container in &running {
         ensure!(
-            control(&deployed, &container, SIGNAL, args.signal.into()).await?,
+            control(&deployed, container, SIGNAL, args.signal.into()).await?,
             "service {} is not running, so no signal was sent",
             container.service
         );
         wait::report(&container.title(), "Signalled");
     }
+
+    // A signal ends a pause.
+    running.retain(|container| container.state == State::Paused);
+    pause::await_reports(&deployed, &running).await?;
     Ok(ExitCode::SUCCESS)
 }

@@ -2,6 +2,7 @@
 
 use super::context::Context;
 use super::deployed::{Deployed, is_selected, name_of};
+use super::log_time::LogTime;
 use coracle_applications::workload::{Container, State, Workload};
 use coracle_client::{ClientError, Lines};
 use coracle_kubectl::Outcome;
@@ -9,19 +10,17 @@ use coracle_kubectl::connect::get;
 use coracle_kubectl::error::exit_code;
 use coracle_kubectl::print::output;
 use coracle_object::clock;
-use coracle_object::duration::parse_seconds;
 use coracle_object::json_fields::present;
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
 use std::time::Duration;
 
 /// How often a follower looks for new containers.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 const ALL_LINES: i64 = -1;
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct LogsArgs {
     /// Default: all services.
     #[arg(value_name = "SERVICE")]
@@ -32,9 +31,15 @@ pub struct LogsArgs {
     /// Number of recent lines of each container. Here `-n` means the same.
     #[arg(long, value_name = "LINES", default_value = "all", value_parser = parse_tail, allow_negative_numbers = true)]
     pub tail: i64,
-    /// Only lines after a time such as 2026-01-31T12:00:00Z, or newer than a duration such as 10m.
-    #[arg(long, value_name = "TIME", value_parser = parse_since)]
-    since: Option<Since>,
+    /// Only lines after a time such as 2026-01-31 or 2026-01-31T12:00:00Z, or newer than a duration such as 10m.
+    #[arg(long, value_name = "TIME", value_parser = LogTime::parse)]
+    since: Option<LogTime>,
+    /// Only lines before such a time.
+    #[arg(long, value_name = "TIME", value_parser = LogTime::parse)]
+    until: Option<LogTime>,
+    /// The time of `until`.
+    #[arg(skip)]
+    end: Option<Timestamp>,
     /// Only this replica, counted from 1 by age.
     #[arg(long, value_name = "NUMBER")]
     index: Option<usize>,
@@ -55,10 +60,14 @@ pub struct PrefixArgs {
     no_color: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Since {
-    Seconds(u64),
-    Time(Timestamp),
+impl PrefixArgs {
+    /// With the choice of `--ansi` and the terminal.
+    pub fn on(self, context: &Context) -> PrefixArgs {
+        PrefixArgs {
+            no_color: self.no_color || !context.display.has_colors(),
+            ..self
+        }
+    }
 }
 
 pub fn parse_tail(text: &str) -> Result<i64, std::num::ParseIntError> {
@@ -69,32 +78,31 @@ pub fn parse_tail(text: &str) -> Result<i64, std::num::ParseIntError> {
     }
 }
 
-fn parse_since(text: &str) -> Result<Since, &'static str> {
-    let unix = || Timestamp::from_second(text.parse().ok()?).ok();
-    match text.parse().ok().or_else(unix) {
-        Some(time) => Ok(Since::Time(time)),
-        None => parse_seconds(text)
-            .map(Since::Seconds)
-            .map_err(|_| "expected a time such as 2026-01-31T12:00:00Z, or a duration such as 10m"),
-    }
-}
-
 pub async fn run(args: &LogsArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
     let workloads = deployed.select(&args.services).await?;
-    let after = match args.since {
-        None => None,
-        Some(Since::Time(time)) => Some(time),
-        Some(Since::Seconds(seconds)) => {
-            Some(clock::now().checked_sub(Duration::from_secs(seconds))?)
-        }
+    let after = args.since.map(LogTime::resolve).transpose()?;
+    let args = &LogsArgs {
+        end: args.until.map(LogTime::resolve).transpose()?,
+        prefix: args.prefix.on(context),
+        ..args.clone()
     };
     if args.containers(&workloads).next().is_none() {
         eprintln!("No containers found in project {}.", deployed.name);
     }
     let mut has_failed = !args.print_earlier(&deployed, &workloads, after).await;
-    if args.follow {
-        args.follow(&deployed, |_| after).await?;
+    if args.follows() {
+        let following = args.follow(&deployed, |_| after);
+        match args.end {
+            None => following.await?,
+            Some(end) => {
+                // The last lines need a moment to arrive.
+                let left = end.duration_since(clock::now()).unsigned_abs() + DISCOVERY_INTERVAL;
+                tokio::time::timeout(left, following)
+                    .await
+                    .unwrap_or(Ok(()))?;
+            }
+        }
         return Ok(exit_code(has_failed));
     }
 
@@ -136,10 +144,16 @@ impl LogsArgs {
             follow: true,
             tail: ALL_LINES,
             since: None,
+            until: None,
+            end: None,
             index: None,
             timestamps,
             prefix,
         }
+    }
+
+    fn follows(&self) -> bool {
+        self.follow && self.end.is_none_or(|end| clock::now() < end)
     }
 
     fn containers<'a>(&self, workloads: &'a [Workload]) -> impl Iterator<Item = &'a Container> {
@@ -198,7 +212,7 @@ impl LogsArgs {
 
         let prefix = if self.prefix.no_log_prefix {
             String::new()
-        } else if self.prefix.no_color || !std::io::stdout().is_terminal() {
+        } else if self.prefix.no_color {
             format!("{title:width$}  | ")
         } else {
             format!("\x1b[{color}m{title:width$}  |\x1b[0m ")
@@ -312,7 +326,7 @@ impl Reader {
         let path = self.container.pod_path("log");
         let mut query = vec![
             ("container", self.container.name.clone()),
-            ("follow", args.follow.to_string()),
+            ("follow", args.follows().to_string()),
             ("timestamps", "true".to_owned()),
             (
                 coracle_records::compose_control::ALL_RUNS,
@@ -337,6 +351,9 @@ impl Reader {
             }
             self.after = self.after.max(time);
             self.tail = ALL_LINES;
+            if args.end.is_some() && time > args.end {
+                continue;
+            }
 
             let text = text.filter(|_| !args.timestamps).unwrap_or(&line);
             output::write_bytes(&[self.prefix.as_bytes(), text, b"\n"].concat());

@@ -7,26 +7,32 @@ pub mod backups;
 mod bind_mode;
 mod bind_moves;
 mod binds;
+mod build;
 mod changes;
 mod claim_job;
 mod config;
 mod context;
 mod copy;
+mod copy_pod;
 mod deployed;
+mod display;
 mod edited_files;
 mod exec;
+mod exits;
 mod export;
 mod hidden_programs;
 mod images;
 mod import;
 mod lifecycle;
 mod list;
+mod log_time;
 mod logs;
 mod node_images;
 mod nodes;
 mod one_off;
 mod options;
 mod orders;
+mod pause;
 mod plan;
 mod ports;
 mod ps;
@@ -35,7 +41,10 @@ mod refused_flags;
 mod remove;
 pub mod restore;
 mod run;
+mod template;
+mod unnamed_volumes;
 mod up;
+mod version;
 mod wait;
 
 pub(super) use context::warn;
@@ -43,14 +52,25 @@ pub(super) use up::INTERRUPTED;
 
 use anyhow::{bail, ensure};
 use context::{Context, ProjectArgs};
+use coracle_applications::workload::State;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
-use coracle_kubectl::print::table_args::OutputArgs;
 
 #[derive(Debug, clap::Args)]
+#[command(args_override_self = true)]
 pub struct ComposeArgs {
     #[command(flatten)]
     project: ProjectArgs,
+    #[command(flatten)]
+    display: display::DisplayArgs,
+    /// `up`, `create` and `scale` also have it as their own flag.
+    #[arg(long, global = true, hide = true)]
+    dry_run: bool,
+    /// Always holds, because the command pulls one image at a time.
+    #[arg(long = "parallel", hide = true, allow_negative_numbers = true)]
+    _parallel: Option<i32>,
+    #[command(flatten)]
+    _refused: refused_flags::RefusedFlags,
     #[command(subcommand)]
     verb: ComposeVerb,
 }
@@ -89,13 +109,28 @@ enum ComposeVerb {
     Import(import::ImportArgs),
     /// List all projects, also those of which only the data is left.
     #[command(visible_alias = "list")]
-    Ls(OutputArgs),
+    Ls(list::ListArgs),
     /// Stop services. They keep their logs and files until they are replaced.
     Stop(lifecycle::StopArgs),
     /// Start stopped services.
     Start(lifecycle::StartArgs),
     /// Stop services and start them again. Only `up` applies changes of the file.
     Restart(lifecycle::RestartArgs),
+    /// Freeze the processes of services.
+    Pause(lifecycle::ServiceArgs),
+    /// Let paused services go on.
+    Unpause(lifecycle::ServiceArgs),
+    /// Set the number of containers of services.
+    Scale(up::ScaleArgs),
+    /// Wait until services have exited, and exit with their code.
+    Wait(exits::WaitArgs),
+    /// Print the address at which a port of a service is published.
+    Port(ports::PortArgs),
+    /// Succeed if no service has `build`. Coracle builds nothing.
+    Build(build::BuildArgs),
+    /// Print the version of Docker Compose that Coracle follows.
+    #[command(short_flag = 'v', long_flag = "version")]
+    Version(version::VersionArgs),
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
@@ -103,11 +138,22 @@ enum ComposeVerb {
 impl ComposeArgs {
     /// Such a verb works in steps, and a closed pipe must not end it between two.
     pub fn changes_project(&self) -> bool {
-        use ComposeVerb::{Config, Exec, Images, Logs, Ls, Ps};
-        !matches!(
-            self.verb,
-            Config(_) | Images(_) | Ps(_) | Logs(_) | Exec(_) | Ls(_)
+        !self.verb.only_reads() && !matches!(self.verb, ComposeVerb::Exec(_))
+    }
+}
+
+impl ComposeVerb {
+    fn only_reads(&self) -> bool {
+        use ComposeVerb::{Build, Config, Images, Logs, Ls, Port, Ps, Version};
+        matches!(
+            self,
+            Build(_) | Config(_) | Images(_) | Logs(_) | Ls(_) | Port(_) | Ps(_) | Version(_)
         )
+    }
+
+    fn has_dry_run(&self) -> bool {
+        use ComposeVerb::{Create, Other, Scale, Up};
+        self.only_reads() || matches!(self, Up(_) | Create(_) | Scale(_) | Other(_))
     }
 }
 
@@ -124,7 +170,13 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         "a project has its own namespace: use `coracle compose -p NAME` instead of --namespace"
     );
 
-    let context = &Context::new(args.project, client)?;
+    ensure!(
+        !args.dry_run || args.verb.has_dry_run(),
+        "--dry-run is not supported here: only `up`, `create` and `scale` have it, and `coracle compose ps -a` lists what this verb would act on"
+    );
+
+    args.display.apply();
+    let context = &Context::new(args.project, args.display, client)?;
     match args.verb {
         ComposeVerb::Config(args) => config::run(&args, context),
         ComposeVerb::Up(args) => Box::pin(up::run(&args, context)).await,
@@ -133,7 +185,7 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         ComposeVerb::Logs(args) => logs::run(&args, context).await,
         ComposeVerb::Exec(args) => exec::run(&args, context).await,
         ComposeVerb::Import(args) => Box::pin(import::run(&args, context)).await,
-        ComposeVerb::Ls(output) => list::run(context, output).await,
+        ComposeVerb::Ls(args) => list::run(&args, context).await,
         ComposeVerb::Stop(args) => lifecycle::stop(&args, context).await,
         ComposeVerb::Start(args) => Box::pin(lifecycle::start(&args, context)).await,
         ComposeVerb::Restart(args) => Box::pin(lifecycle::restart(&args, context)).await,
@@ -145,29 +197,19 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         ComposeVerb::Images(args) => images::run(&args, context).await,
         ComposeVerb::Create(args) => Box::pin(up::create(args, context)).await,
         ComposeVerb::Export(args) => Box::pin(export::run(&args, context)).await,
+        ComposeVerb::Pause(args) => pause::run(&args, State::Paused, context).await,
+        ComposeVerb::Unpause(args) => pause::run(&args, State::Running, context).await,
+        ComposeVerb::Scale(args) => Box::pin(up::scale(args, context)).await,
+        ComposeVerb::Wait(args) => Box::pin(exits::wait(&args, context)).await,
+        ComposeVerb::Port(args) => ports::run(&args, context).await,
+        ComposeVerb::Build(args) => build::run(&args, context),
+        ComposeVerb::Version(args) => Ok(version::run(&args)),
         ComposeVerb::Other(words) => {
             let verb = words.first().map_or("", String::as_str);
             bail!(
                 "`coracle compose` has no verb {verb:?}: {}",
-                alternative(verb)
+                refused_flags::alternative(verb).unwrap_or("see `coracle compose --help`")
             )
         }
-    }
-}
-
-/// What to do instead of another verb of `docker compose`.
-fn alternative(verb: &str) -> &'static str {
-    match verb {
-        "build" | "commit" | "publish" | "push" | "watch" => refused_flags::BUILD,
-        "scale" => "use `coracle compose up -d --scale SERVICE=COUNT`",
-        "pause" | "unpause" => "use `coracle compose stop` and `start`",
-        "port" | "wait" => "`coracle compose ps -a` shows ports and exit codes",
-        "attach" => "use `coracle -n PROJECT attach deploy/SERVICE`",
-        "events" => "use `coracle -n PROJECT events`",
-        "stats" | "top" => "use `coracle -n PROJECT top pods`",
-        "volumes" => "use `coracle compose config --volumes`",
-        "bridge" | "convert" => "use `coracle compose config --objects`",
-        "version" => "use `coracle version`",
-        _ => "see `coracle compose --help`",
     }
 }

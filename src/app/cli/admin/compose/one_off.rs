@@ -153,7 +153,7 @@ impl Settings<'_> {
     }
 }
 
-fn remove(object: &mut Value, pointer: &str, key: &str) {
+pub fn remove(object: &mut Value, pointer: &str, key: &str) {
     if let Some(fields) = object.pointer_mut(pointer).and_then(Value::as_object_mut) {
         fields.remove(key);
     }

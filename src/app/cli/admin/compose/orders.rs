@@ -10,7 +10,7 @@ use coracle_applications::workload::Workload;
 use coracle_compose::Project;
 use coracle_compose::names::{object_name, volume_name, volume_path};
 use coracle_compose::translate::{BindMode, relative_binds};
-use coracle_object::json_fields::{Fields, text};
+use coracle_object::json_fields::{Fields, list, text};
 use coracle_orders::Subject;
 use coracle_orders::application::{Compose, File, Order, Verb};
 use std::collections::BTreeSet;
@@ -100,20 +100,47 @@ pub fn file(project: &Project) -> File {
         )
     };
 
-    let mut volumes = Vec::new();
-    for key in names_in(project, "volumes") {
-        let volume = project.model.field(["volumes", &key]);
-        if volume.field("external") != true {
-            volumes.extend(volume_name(&project.name, text(volume, "/name")).map(volume_path));
-        }
-    }
+    let keys = names_in(project, "volumes");
     File {
         restarts_with: enabled.iter().map(followed).collect(),
         enabled: enabled.into_iter().collect(),
         disabled: project.disabled_services.keys().cloned().collect(),
-        volumes,
+        volumes: keys
+            .iter()
+            .filter_map(|key| path_of_volume(project, key))
+            .collect(),
         sources: BTreeSet::new(),
     }
+}
+
+fn path_of_volume(project: &Project, key: &str) -> Option<String> {
+    let volume = project.model.field(["volumes", key]);
+    let name = volume_name(&project.name, text(volume, "/name"));
+    name.filter(|_| volume.field("external") != true)
+        .map(volume_path)
+}
+
+/// The paths of the named volumes that only these services have, in any profile.
+pub fn own_volumes(project: &Project, services: &[String]) -> Vec<String> {
+    let enabled = project
+        .model
+        .field("services")
+        .as_object()
+        .into_iter()
+        .flatten();
+    let (mut own, mut of_others) = (BTreeSet::new(), BTreeSet::new());
+    for (name, service) in enabled.chain(&project.disabled_services) {
+        let mounts = list(service, "/volumes")
+            .iter()
+            .filter(|mount| text(mount, "/type") == "volume");
+        let paths = mounts.filter_map(|mount| path_of_volume(project, text(mount, "/source")));
+        if services.contains(name) {
+            own.extend(paths);
+        } else {
+            of_others.extend(paths);
+        }
+    }
+    own.difference(&of_others).cloned().collect()
 }
 
 /// See [`File::sources`]. A file that cannot be read is no source, so its copy stays.

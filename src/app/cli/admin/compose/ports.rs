@@ -1,18 +1,74 @@
 //! The addresses at which a project's ports are published.
 
+use super::context::Context;
 use super::deployed::{Deployed, SERVICES, label, name_of};
+use crate::admin::operation;
 use crate::admin::volume::job::POLL;
+use anyhow::Context as _;
 use coracle_applications::workload::{Container, State};
 use coracle_diagnosis::cluster::{routing_problems, ungranted_port};
 use coracle_diagnosis::problem::{Code, ObjectName};
+use coracle_kubectl::Outcome;
 use coracle_object::json_fields::{boolean, integer, list, text};
 use coracle_records::compose::SERVICE;
 use serde_json::Value;
 use std::fmt;
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// Until then, a warning about the Service may be from before this command.
 const ASSIGNMENT_GRACE: Duration = Duration::from_secs(3);
+
+#[derive(Debug, clap::Args)]
+pub struct PortArgs {
+    /// The service.
+    service: String,
+    /// The port in the container.
+    port: u16,
+    /// The port's protocol.
+    #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp"], ignore_case = true)]
+    protocol: String,
+    /// The replica, counted from 1 by age.
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<usize>,
+}
+
+pub async fn run(args: &PortArgs, context: &Context) -> Outcome {
+    let PortArgs {
+        service,
+        port,
+        protocol,
+        index,
+    } = args;
+    let deployed = context.connect().await?;
+    let containers = deployed.containers(std::slice::from_ref(service)).await?;
+    let container = containers
+        .iter()
+        .find(|container| {
+            matches!(container.state, State::Running | State::Paused)
+                && index.is_none_or(|index| index == container.index)
+        })
+        .with_context(|| format!("service {service} is not running"))?;
+
+    let publisher = publishers(container, &deployed.list(SERVICES).await?)
+        .into_iter()
+        .find(|found| {
+            found.target_port == i64::from(*port) && found.protocol.eq_ignore_ascii_case(protocol)
+        })
+        .with_context(|| format!("service {service} does not publish {port}/{protocol}"))?;
+    anyhow::ensure!(
+        !publisher.address.is_empty(),
+        "the port has no address yet: see `coracle status`"
+    );
+
+    let host = if publisher.is_on_all_addresses {
+        "0.0.0.0".to_owned()
+    } else {
+        publisher.host()
+    };
+    println!("{host}:{}", publisher.published_port);
+    Ok(ExitCode::SUCCESS)
+}
 
 /// The fields are those of `docker compose ps --format json`.
 #[derive(serde::Serialize)]
@@ -23,19 +79,30 @@ pub struct Publisher {
     target_port: i64,
     published_port: i64,
     protocol: String,
+    /// The address is only one of the board's.
+    #[serde(skip)]
+    is_on_all_addresses: bool,
+}
+
+impl Publisher {
+    fn host(&self) -> String {
+        match self.address.as_str() {
+            "" => "<pending>".to_owned(),
+            address if address.contains(':') => format!("[{address}]"),
+            address => address.to_owned(),
+        }
+    }
 }
 
 impl fmt::Display for Publisher {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.address.as_str() {
-            "" => formatter.write_str("<pending>")?,
-            address if address.contains(':') => write!(formatter, "[{address}]")?,
-            address => formatter.write_str(address)?,
-        }
         write!(
             formatter,
-            ":{}->{}/{}",
-            self.published_port, self.target_port, self.protocol
+            "{}:{}->{}/{}",
+            self.host(),
+            self.published_port,
+            self.target_port,
+            self.protocol
         )
     }
 }
@@ -51,6 +118,7 @@ pub fn publishers(container: &Container, services: &[Value]) -> Vec<Publisher> {
         target_port: integer(port, target),
         published_port: integer(port, published),
         protocol: text(port, "/protocol").to_lowercase(),
+        is_on_all_addresses: address == node_address && text(port, "/hostIP").is_empty(),
     };
 
     let mut found = Vec::new();
@@ -101,6 +169,9 @@ pub fn join(publishers: &[Publisher]) -> String {
 /// Waits until the ports of these Deployments have addresses, and prints those.
 pub async fn print_addresses(deployed: &Deployed, names: &[&str]) -> Result<(), anyhow::Error> {
     let services = await_addresses(deployed, names).await?;
+    if operation::is_quiet() {
+        return Ok(());
+    }
 
     for container in deployed.containers(&[]).await? {
         if container.index > 1 || container.state != State::Running {

@@ -1,18 +1,39 @@
 //! `coracle compose ps`: lists the containers of a project.
 
-use super::context::Context;
-use super::deployed::{SERVICES, is_selected, name_of};
+use super::context::{Context, is_declared};
+use super::copy_pod::is_copy_pod;
+use super::deployed::{Deployed, SERVICES, is_selected, name_of};
 use super::ports::{self, Publisher};
+use super::template::{Template, TemplateError};
+use clap::ArgAction;
 use coracle_applications::workload::{Container, State};
 use coracle_kubectl::Outcome;
+use coracle_kubectl::print::output;
 use coracle_kubectl::print::table::render;
 use coracle_object::clock;
+use coracle_object::cron::local_time_zone::host_time_zone;
 use coracle_object::json_fields::text;
-use coracle_object::time::{human_duration, unix_seconds};
+use coracle_object::time::human_duration;
 use coracle_object_status::compose::Health;
-use serde_json::Value;
+use jiff::Timestamp;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
+
+const STATES: [&str; 8] = [
+    "created",
+    "running",
+    "paused",
+    "restarting",
+    "removing",
+    "exited",
+    "dead",
+    "unknown",
+];
+const DEFAULT_COLUMNS: &str =
+    r"{{.Name}}\t{{.Image}}\t{{.Service}}\t{{.Node}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}";
+/// Without the gap, as in Docker's tables.
+const COLUMN_WIDTH_MIN: usize = 7;
 
 #[derive(Debug, clap::Args)]
 pub struct PsArgs {
@@ -23,26 +44,53 @@ pub struct PsArgs {
     #[arg(short, long)]
     all: bool,
     /// Only containers in this state.
-    #[arg(long, value_parser = ["created", "running", "restarting", "removing", "exited", "unknown"])]
+    #[arg(long, value_parser = STATES)]
     status: Vec<String>,
+    /// The same as --status.
+    #[arg(long, value_name = "status=STATE", value_parser = parse_filter)]
+    filter: Option<String>,
+    /// List the services that are no longer in the file.
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "true", default_missing_value = "true")]
+    orphans: bool,
     /// Print only the names of the pods.
-    #[arg(short, long, group = "output")]
+    #[arg(short, long)]
     quiet: bool,
     /// Print only the names of the services.
-    #[arg(long, group = "output")]
+    #[arg(long)]
     services: bool,
-    /// With `json`, each line is one container.
-    #[arg(long, default_value = "table", group = "output")]
+    /// `table`, `json` with a line for each container, or a template such as `{{.Name}}` or `table {{.Name}}\t{{.State}}`.
+    #[arg(long, visible_alias = "output", short = 'o', default_value = "table", value_parser = parse_format)]
     format: Format,
-    /// The same as --format.
-    #[arg(short = 'o', long = "output", value_name = "FORMAT", group = "output")]
-    output_format: Option<Format>,
+    /// Always holds, because nothing is shortened.
+    #[arg(long = "no-trunc", hide = true)]
+    _no_trunc: bool,
 }
 
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+fn parse_filter(text: &str) -> Result<String, &'static str> {
+    let state = text
+        .strip_prefix("status=")
+        .ok_or("the only filter is status=STATE")?;
+    Ok(state.to_owned())
+}
+
+#[derive(Debug, Clone)]
 enum Format {
-    Table,
-    Json,
+    Lines(Template),
+    /// Tabs separate the columns.
+    Table(Template),
+}
+
+fn parse_format(text: &str) -> Result<Format, TemplateError> {
+    let parse = |text: &str| Template::parse(&text.replace(r"\t", "\t").replace(r"\n", "\n"));
+    match (text, text.strip_prefix("table")) {
+        ("" | "table", _) => parse(DEFAULT_COLUMNS).map(Format::Table),
+        ("json", _) => parse("{{json .}}").map(Format::Lines),
+        (_, Some(columns)) => parse(columns.trim_start()).map(Format::Table),
+        // A mistyped `json` would be printed once for each container.
+        _ if !text.contains("{{") => Err(TemplateError::Unsupported(text.to_owned())),
+        _ => parse(text).map(Format::Lines),
+    }
 }
 
 /// Except for `Node`, the fields have Docker's names.
@@ -52,10 +100,12 @@ struct Row<'a> {
     #[serde(rename = "ID")]
     pod: &'a str,
     name: String,
+    names: String,
     project: &'a str,
     service: &'a str,
     image: &'a str,
     node: &'a str,
+    created_at: String,
     running_for: String,
     state: &'static str,
     status: String,
@@ -66,99 +116,128 @@ struct Row<'a> {
     publishers: Vec<Publisher>,
 }
 
+fn header() -> Value {
+    json!({
+        "ID": "CONTAINER ID", "Name": "NAME", "Names": "NAMES", "Project": "PROJECT", "Service": "SERVICE", "Image": "IMAGE",
+        "Node": "NODE", "CreatedAt": "CREATED AT", "RunningFor": "CREATED", "State": "STATE", "Status": "STATUS",
+        "Health": "HEALTH", "ExitCode": "EXIT CODE", "Ports": "PORTS", "Publishers": "PUBLISHERS",
+    })
+}
+
 pub async fn run(args: &PsArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
-    let mut containers = deployed.containers(&args.selected).await?;
-    if args.all {
-        let one_offs = deployed
-            .one_offs()
-            .await?
-            .into_iter()
-            .flat_map(|workload| workload.containers);
-        containers
-            .extend(one_offs.filter(|container| is_selected(&args.selected, &container.service)));
-    }
+    let containers = containers(args, &deployed).await?;
     let services = deployed.list(SERVICES).await?;
     let now = clock::now().as_second();
+    let mut rows: Vec<Row> = (containers.iter())
+        .map(|container| Row::new(&deployed, container, &services, now))
+        .collect();
+    rows.sort_by(|one, other| one.name.cmp(&other.name));
 
-    let rows = containers
-        .iter()
-        .filter(|container| args.all || !args.status.is_empty() || !container.state.has_ended())
-        .map(|container| Row::new(&deployed.name, container, &services, now));
-    let rows = rows
-        .filter(|row| args.status.is_empty() || args.status.iter().any(|state| state == row.state));
-
-    match args.output_format.unwrap_or(args.format) {
-        _ if args.quiet => print_names(rows.map(|row| row.pod).collect()),
-        _ if args.services => print_names(rows.map(|row| row.service).collect()),
-        Format::Json => {
-            for row in rows {
-                println!("{}", serde_json::to_string(&row)?);
+    let lines = |template: &Template| -> Result<Vec<String>, TemplateError> {
+        rows.iter()
+            .map(|row| template.render(&json!(row)))
+            .collect()
+    };
+    match &args.format {
+        _ if args.quiet => {
+            let pods: BTreeSet<&str> = rows.iter().map(|row| row.pod).collect();
+            for pod in pods.iter().filter(|pod| !pod.is_empty()) {
+                println!("{pod}");
             }
         }
-        Format::Table => {
-            let header = [
-                "NAME", "IMAGE", "SERVICE", "NODE", "CREATED", "STATUS", "PORTS",
-            ];
-            let mut lines = vec![header.map(str::to_owned).to_vec()];
-            for row in rows {
-                let cells = [
-                    &row.name,
-                    row.image,
-                    row.service,
-                    row.node,
-                    &row.running_for,
-                    &row.status,
-                    &row.ports,
-                ];
-                lines.push(cells.map(str::to_owned).to_vec());
+        // Without any, Docker prints an empty line.
+        _ if args.services => {
+            let services: BTreeSet<&str> = rows.iter().map(|row| row.service).collect();
+            println!("{}", Vec::from_iter(services).join("\n"));
+        }
+        Format::Lines(template) => {
+            for line in lines(template)? {
+                output::write_bytes((line + "\n").as_bytes());
             }
-            print!("{}", render(&lines, &mut Vec::new()));
+        }
+        Format::Table(template) => {
+            let all = [vec![template.render(&header())?], lines(template)?].concat();
+            let cells: Vec<Vec<String>> = (all.iter().flat_map(|text| text.split('\n')))
+                .map(|line| line.split('\t').map(str::to_owned).collect())
+                .collect();
+            let columns = cells.first().map_or(0, Vec::len);
+            print!("{}", render(&cells, &mut vec![COLUMN_WIDTH_MIN; columns]));
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_names(names: BTreeSet<&str>) {
-    for name in names.iter().filter(|name| !name.is_empty()) {
-        println!("{name}");
+async fn containers(args: &PsArgs, deployed: &Deployed) -> Result<Vec<Container>, anyhow::Error> {
+    let states: Vec<&String> = args.status.iter().chain(&args.filter).collect();
+    let mut containers = deployed.containers(&args.selected).await?;
+    if args.all || !states.is_empty() {
+        let one_offs = deployed.one_offs().await?.into_iter();
+        let one_offs = one_offs.flat_map(|workload| workload.containers);
+        containers.extend(one_offs.filter(|container| {
+            is_selected(&args.selected, &container.service) && !is_copy_pod(&container.pod)
+        }));
+    } else {
+        containers.retain(|container| !container.state.has_ended());
+    }
+
+    if !states.is_empty() {
+        containers.retain(|container| {
+            states
+                .iter()
+                .any(|state| *state == docker_state(container.state))
+        });
+    }
+    if let Some(file) = deployed.file.as_ref().filter(|_| !args.orphans) {
+        containers.retain(|container| is_declared(file, &container.service));
+    }
+    Ok(containers)
+}
+
+pub fn docker_state(state: State) -> &'static str {
+    match state {
+        State::Created | State::Waiting | State::Starting | State::Blocked => "created",
+        State::Running => "running",
+        State::Paused => "paused",
+        State::Restarting(_) => "restarting",
+        State::Stopping => "removing",
+        State::Exited(_) | State::Stopped => "exited",
+        State::Unknown => "unknown",
     }
 }
 
 impl<'a> Row<'a> {
-    fn new(project: &'a str, container: &'a Container, services: &[Value], now: i64) -> Row<'a> {
+    fn new(
+        deployed: &'a Deployed,
+        container: &'a Container,
+        services: &[Value],
+        now: i64,
+    ) -> Row<'a> {
         let publishers = ports::publishers(container, services);
-        let created = unix_seconds(text(&container.pod, "/metadata/creationTimestamp"));
-
-        let (state, exit_code) = match container.state {
-            State::Created | State::Waiting | State::Starting | State::Blocked => {
-                ("created", Some(0))
-            }
-            State::Running => ("running", Some(0)),
-            State::Restarting(code) => ("restarting", Some(code)),
-            State::Stopping => ("removing", Some(0)),
-            State::Exited(code) => ("exited", Some(code)),
-            State::Unknown => ("unknown", None),
-            State::Stopped => (
-                "exited",
-                container
-                    .status
-                    .pointer("/state/terminated/exitCode")
-                    .and_then(Value::as_i64),
-            ),
+        let created = text(&container.pod, "/metadata/creationTimestamp")
+            .parse::<Timestamp>()
+            .ok();
+        let exit_code = match container.state {
+            State::Unknown | State::Stopped => container.exit_code(),
+            _ => Some(container.exit_code().unwrap_or(0)),
         };
 
         Row {
             pod: name_of(&container.pod),
-            name: format!("{project}-{}", container.title()),
-            project,
+            name: deployed.container_name(container),
+            names: deployed.container_name(container),
+            project: &deployed.name,
             service: &container.service,
             image: text(&container.spec, "/image"),
             node: text(&container.pod, "/spec/nodeName"),
-            running_for: created.map_or_else(String::new, |created| {
-                format!("{} ago", human_duration(now - created))
+            created_at: created.map_or_default(|created| {
+                let local = created.to_zoned(host_time_zone());
+                local.strftime("%Y-%m-%d %H:%M:%S %z %Z").to_string()
             }),
-            state,
+            running_for: created.map_or_default(|created| {
+                format!("{} ago", human_duration(now - created.as_second()))
+            }),
+            state: docker_state(container.state),
             status: container.describe(now),
             health: match container.health(now) {
                 None => "",

@@ -39,6 +39,9 @@ pub struct PullArgs {
     /// Print no progress.
     #[arg(short, long)]
     quiet: bool,
+    /// Docker's deprecated flags. Images are pulled one at a time.
+    #[arg(long = "no-parallel", alias = "parallel", hide = true)]
+    _no_parallel: bool,
 }
 
 pub async fn run(args: &PullArgs, context: &Context) -> Outcome {
@@ -84,13 +87,8 @@ pub async fn run(args: &PullArgs, context: &Context) -> Outcome {
                 continue;
             }
         }
-        let (path, purpose) = (image::path(&node), image::Purpose::Update);
-        let result = if args.quiet {
-            image::pull_quietly(session, &path, reference, purpose).await
-        } else {
-            image::pull_one(session, &path, reference, purpose, None).await
-        };
-        match result {
+        let is_quiet = args.quiet || !context.display.shows_pulls();
+        match pull_one(&deployed, &node, reference, is_quiet).await {
             Ok(()) => pulled.extend([reference.to_owned()]),
             Err(error) => {
                 eprintln!("error: {error:#}");
@@ -103,6 +101,20 @@ pub async fn run(args: &PullArgs, context: &Context) -> Outcome {
         note_pulled(&deployed, &pulled).await?;
     }
     Ok(exit_code(has_failed && !args.ignore_pull_failures))
+}
+
+async fn pull_one(
+    deployed: &Deployed,
+    node: &str,
+    reference: &str,
+    is_quiet: bool,
+) -> Result<(), anyhow::Error> {
+    let (path, purpose) = (image::path(node), image::Purpose::Update);
+    if is_quiet {
+        image::pull_quietly(&deployed.session, &path, reference, purpose).await
+    } else {
+        image::pull_one(&deployed.session, &path, reference, purpose, None).await
+    }
 }
 
 pub fn pulled_images(deployed: &Deployed) -> BTreeSet<String> {
@@ -126,6 +138,7 @@ pub async fn update(
     deployments: &[Value],
     pulling: &[Value],
     default_node: Option<&str>,
+    is_quiet: bool,
 ) -> Result<BTreeSet<String>, anyhow::Error> {
     let mut tagged = deployments.iter().flat_map(tagged_containers);
     if tagged.next().is_none() {
@@ -137,14 +150,7 @@ pub async fn update(
         .map(|container| text(container, "/image"))
         .collect();
     for reference in references {
-        image::pull_one(
-            &deployed.session,
-            &image::path(&node),
-            reference,
-            image::Purpose::Update,
-            None,
-        )
-        .await?;
+        pull_one(deployed, &node, reference, is_quiet).await?;
     }
 
     let present = Present::on(&node, deployed, deployments).await?;

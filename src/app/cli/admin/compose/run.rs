@@ -1,17 +1,21 @@
 //! `coracle compose run`: runs a command once, in a new container with the settings of a service.
 
+use super::changes::workloads;
 use super::context::{Context, names_in, warn};
 use super::deployed::{Deployed, SUPPORTING_KINDS, name_of};
 use super::one_off::{OneOff, Settings};
 use super::options::TranslateArgs;
 use super::plan::{Plan, Purpose};
+use super::refused_flags::RefusedFlags;
+use super::remove::remove_orphans;
 use super::up::{self, INTERRUPTED, YES_OF_UP};
-use super::{hidden_programs, restore, wait};
-use crate::admin::confirm;
+use super::{build, hidden_programs, node_images, pull, restore, wait};
 use crate::admin::up::stop_signals::StopSignals;
 use crate::admin::volume::job::{POD, POLL, owned_by};
+use crate::admin::{confirm, operation};
 use anyhow::{Context as _, bail, ensure};
 use clap::ArgAction;
+use coracle_applications::images::project_node;
 use coracle_applications::workload::{State, Workload};
 use coracle_compose::translate::BindMode;
 use coracle_compose::{LoadOptions, Memory, Project, names};
@@ -29,7 +33,7 @@ use std::process::ExitCode;
 #[expect(clippy::struct_excessive_bools, reason = "they are Docker's flags")]
 pub struct RunArgs {
     /// Remove the container when it has ended. Otherwise it stays until `down`.
-    #[arg(long, conflicts_with = "detach")]
+    #[arg(long)]
     rm: bool,
     /// Print the container's name, and let it run.
     #[arg(short, long)]
@@ -82,6 +86,25 @@ pub struct RunArgs {
     /// As for `up`, if the project has no mode for its relative binds yet.
     #[arg(long, value_name = "MODE")]
     binds: Option<BindMode>,
+    /// With `always`, update the image of a service that is not deployed. With `never`, fail if the node lacks it.
+    #[arg(long, value_name = "POLICY", value_parser = up::PULL_POLICIES)]
+    pull: Option<String>,
+    /// Print no progress of pulls.
+    #[arg(long)]
+    quiet_pull: bool,
+    /// Print no progress.
+    #[arg(short, long)]
+    quiet: bool,
+    /// First remove the services that are no longer in the file.
+    #[arg(long)]
+    remove_orphans: bool,
+    #[command(flatten)]
+    build: build::BuildFlags,
+    /// As those of the file, labels are not copied.
+    #[arg(short = 'l', long = "label", hide = true)]
+    _labels: Vec<String>,
+    #[command(flatten)]
+    _refused: RefusedFlags,
     /// The service, and a command with its arguments in place of its own.
     #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
     words: Vec<String>,
@@ -174,10 +197,29 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
         args.has_terminal() || !args.tty || args.detach,
         "standard input is not a terminal: leave out -t"
     );
+    ensure!(
+        !(args.rm && args.detach),
+        "--rm with --detach is not supported: leave out --rm, and `down` removes the container; or leave out -d, and end the line with `&`"
+    );
+    if args.quiet {
+        operation::set_quiet();
+    }
     let (mut project, mut dependencies) = up::load_whole(context, std::slice::from_ref(service))?;
+    dependencies.retain(|other| other == service || !args.no_deps);
+    args.build.check(&project, &dependencies)?;
+    if args.remove_orphans {
+        remove_orphans(&context.connect().await?, &project).await?;
+    }
+
     dependencies.retain(|other| other != service);
-    if !args.no_deps && !dependencies.is_empty() {
-        Box::pin(up::start_dependencies(context, dependencies, args.binds)).await?;
+    if !dependencies.is_empty() {
+        Box::pin(up::start_dependencies(
+            context,
+            dependencies,
+            args.binds,
+            args.quiet_pull,
+        ))
+        .await?;
     }
 
     args.override_service(&mut project, service, command)?;
@@ -231,6 +273,8 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
     super::orders::end_deletions(deployed).await?;
     restore::finish(deployed, &context.client.data_dir).await?;
     plan.create_claim().await?;
+    let is_quiet = args.quiet_pull || !context.display.shows_pulls();
+    obey_pull_policy(args, &plan, settings.deployment, &live, is_quiet).await?;
     eprint!("{}", plan.changed_settings()?.unwrap_or_default());
 
     let mut signals = StopSignals::new()?;
@@ -245,6 +289,46 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
         }
     }
     Ok(outcome?.unwrap_or(ExitCode::from(INTERRUPTED)))
+}
+
+async fn obey_pull_policy(
+    args: &RunArgs,
+    plan: &Plan,
+    deployment: &str,
+    live: &[Workload],
+    is_quiet: bool,
+) -> Result<(), anyhow::Error> {
+    let deployed = &plan.deployed;
+    let mut own = workloads(&plan.translation.objects)?;
+    own.retain(|workload| workload.name() == deployment);
+    let deployments: Vec<Value> = own
+        .iter()
+        .map(|workload| workload.deployment.clone())
+        .collect();
+
+    match args.pull.as_deref() {
+        Some("always") => {
+            // The project records one image for the service and its commands.
+            ensure!(
+                live.iter().all(|workload| workload.name() != deployment),
+                "a command gets the image of its deployed service: leave out --pull, and run `coracle compose up -d --pull always` first"
+            );
+            pull::update(deployed, &deployments, &deployments, plan.node(), is_quiet).await?;
+        }
+        Some("never") => {
+            let node = project_node(deployed.objects(), &deployments, plan.node()).await?;
+            for container in own.iter().flat_map(|workload| &workload.containers) {
+                node_images::ensure_image(
+                    &deployed.session,
+                    &node,
+                    text(&container.spec, "/image"),
+                )
+                .await?;
+            }
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 async fn check_node(

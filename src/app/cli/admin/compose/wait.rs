@@ -7,14 +7,32 @@ use crate::admin::volume::job::{Kind, POD, POLL, is_terminating};
 pub use coracle_applications::wait::Goal;
 use coracle_applications::wait::{self, SHORT_GRACE};
 use coracle_applications::workload::Container;
+use coracle_kubectl::connect::timeout_error;
 use coracle_object::json_fields::{list, text};
 use coracle_records::compose::SERVICE;
 use serde_json::Value;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// `names` are those of Deployments.
 pub async fn until(deployed: &Deployed, names: &[&str], goal: Goal) -> Result<(), anyhow::Error> {
     explained(&deployed.session, wait::until(deployed, names, goal).await).await
+}
+
+/// For `--wait-timeout`, where 0 means no limit.
+pub async fn at_most(
+    deployed: &Deployed,
+    seconds: u64,
+    waiting: impl Future<Output = Result<(), anyhow::Error>>,
+) -> Result<(), anyhow::Error> {
+    if seconds == 0 {
+        return waiting.await;
+    }
+    let result = tokio::time::timeout(Duration::from_secs(seconds), waiting).await;
+    result.map_err(|_| {
+        let message =
+            format!("the services are not ready after {seconds} s: see `coracle compose ps -a`");
+        timeout_error(&deployed.session.client, &message)
+    })?
 }
 
 /// Returns the container of `coracle compose run`.

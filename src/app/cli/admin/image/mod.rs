@@ -8,7 +8,7 @@ use axum::body::Body;
 use clap::Subcommand;
 use coracle_applications::node_images;
 pub(super) use coracle_applications::node_images::{Purpose, path};
-use coracle_client::{Client, Lines};
+use coracle_client::{Client, ClientError, Lines};
 use coracle_image::Image;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session, request};
@@ -219,12 +219,20 @@ fn size(bytes: u64) -> String {
 
 async fn remove(session: &Session, images: &str, references: Vec<String>) -> Outcome {
     for reference in references {
-        let query = [("reference", reference.clone())];
-        let request = request(Method::DELETE, images, &query, &[], Body::empty())?;
-        session.client.request(request).await?;
+        remove_one(session, images, &reference).await?;
         println!("Deleted: {reference}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn remove_one(
+    session: &Session,
+    images: &str,
+    reference: &str,
+) -> Result<(), ClientError> {
+    let query = [("reference", reference.to_owned())];
+    let request = request(Method::DELETE, images, &query, &[], Body::empty())?;
+    session.client.request(request).await.map(drop)
 }
 
 pub(super) async fn pull_one(

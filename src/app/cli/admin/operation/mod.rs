@@ -6,7 +6,7 @@ mod watch;
 
 pub use order::{carry_out, preview};
 pub use requests::{cancel_all, dismiss, known};
-pub use watch::{explained, outcome, report, watch};
+pub use watch::{explained, is_quiet, outcome, report, set_quiet, watch};
 
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;

@@ -10,6 +10,7 @@ use coracle_kubectl::connect::Session;
 use coracle_orders::{Failure, Operation, State};
 use http::Method;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 pub const POLL: Duration = Duration::from_millis(150);
@@ -19,9 +20,22 @@ const SLOW_POLL: Duration = Duration::from_secs(1);
 /// A longer wait for the leader is announced.
 const QUIET_WAIT: Duration = Duration::from_secs(10);
 
+static IS_QUIET: AtomicBool = AtomicBool::new(false);
+
+/// From now on this command prints no progress and no summaries, but still its warnings and errors.
+pub fn set_quiet() {
+    IS_QUIET.store(true, Ordering::Relaxed);
+}
+
+pub fn is_quiet() -> bool {
+    IS_QUIET.load(Ordering::Relaxed)
+}
+
 /// Prints a line of progress.
 pub fn report(subject: &str, state: &str) {
-    eprintln!(" {subject:<20} {state}");
+    if !is_quiet() {
+        eprintln!(" {subject:<20} {state}");
+    }
 }
 
 pub fn state_name(state: State) -> String {
@@ -130,7 +144,7 @@ impl<'a> Watcher<'a> {
         for note in operation.notes.iter().skip(self.printed_notes) {
             if note.is_warning {
                 eprintln!("Warning: {}", note.text);
-            } else {
+            } else if !is_quiet() {
                 println!("{}", note.text);
             }
         }

@@ -16,7 +16,7 @@ pub const RECEIVE: &str = "import";
 /// nothing if the path has no data.
 pub const SEND: &str = "export";
 /// The claim's directory for replaced data.
-const REPLACED: &str = "replaced";
+pub const REPLACED: &str = "replaced";
 /// For the client to begin the transfer, and to get its result.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_mins(1);
 

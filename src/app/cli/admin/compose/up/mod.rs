@@ -1,109 +1,40 @@
 //! `coracle compose up`: checks a project, applies it, and waits until its services have started.
 
 mod apply;
+mod args;
+mod attach;
 
-use super::changes::Changes;
+pub use args::{CreateArgs, PULL_POLICIES, ScaleArgs, UpArgs};
+
+use super::changes::{Changes, is_deployment};
 use super::context::{Context, names_in, warn};
-use super::deployed::{is_selected, name_of};
-use super::logs::{LogsArgs, PrefixArgs};
+use super::deployed::{is_selected, label};
 use super::node_images::{self, ensure_image};
 use super::options::TranslateArgs;
 use super::plan::{Plan, Purpose};
-use super::refused_flags::RefusedFlags;
 use super::wait::{self, Goal};
 use super::{backups, hidden_programs, orders, ports, restore};
-use crate::admin::confirm;
-use crate::admin::interrupts::Interrupts;
-use crate::admin::up::stop_signals::StopSignals;
+use crate::admin::{confirm, operation};
 use anyhow::ensure;
 use coracle_applications::images::project_node;
-use coracle_applications::workload::{Container, Workload};
+use coracle_applications::workload::Workload;
 use coracle_compose::Project;
 use coracle_compose::names::is_bind_path;
 use coracle_compose::plan::Survey;
 use coracle_compose::plan::losses::{self, Loss, Place};
 use coracle_compose::translate::BindMode;
 use coracle_kubectl::Outcome;
-use coracle_kubectl::connect::timeout_error;
 use coracle_manifests::compose::node_check::covered_files;
 use coracle_object::clock;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
-use coracle_orders::application::Verb;
-use jiff::Timestamp;
+use coracle_orders::application::{Order, Verb};
+use coracle_records::compose::SERVICE;
 use std::process::ExitCode;
-use std::time::Duration;
 
 /// The exit code of a program that SIGINT has ended.
 pub const INTERRUPTED: u8 = 130;
 /// How the person answers a question of `coracle compose run`.
 pub const YES_OF_UP: &str = "`coracle compose up --yes`";
-
-#[derive(Debug, Default, clap::Args)]
-pub struct UpArgs {
-    #[command(flatten)]
-    create: CreateArgs,
-    /// Create the services, but start none.
-    #[arg(long, conflicts_with_all = ["detach", "wait", "wait_timeout"])]
-    no_start: bool,
-    /// Return when the services have started. Otherwise their logs follow, and Ctrl-C stops them.
-    #[arg(short, long)]
-    detach: bool,
-    /// Return when the services are healthy.
-    #[arg(long)]
-    wait: bool,
-    /// Fail if the services need longer than this; 0 means no limit.
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
-    wait_timeout: u64,
-    /// Do not start or update the dependencies of the named services.
-    #[arg(long)]
-    no_deps: bool,
-    /// An image with sh, cp and sync, which copies existing data for --replicated. Default: that of the backups.
-    #[arg(long, value_name = "IMAGE")]
-    copy_image: Option<String>,
-    /// Print the time of each log line.
-    #[arg(long, conflicts_with_all = ["detach", "wait", "no_start"])]
-    timestamps: bool,
-    #[command(flatten)]
-    prefix: PrefixArgs,
-    /// Always holds, because nothing is built.
-    #[arg(long = "no-build", hide = true)]
-    _no_build: bool,
-    #[command(flatten)]
-    _refused: RefusedFlags,
-}
-
-#[derive(Debug, Default, clap::Args)]
-pub struct CreateArgs {
-    /// Only these services and their dependencies.
-    #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
-    /// With `always`, update the images. Default: each service's `pull_policy`.
-    #[arg(long, value_name = "POLICY", value_parser = ["always", "missing", "never"])]
-    pull: Option<String>,
-    /// Also replace containers that have not changed.
-    #[arg(long)]
-    force_recreate: bool,
-    /// Remove services that are no longer in the file. Their data stays.
-    #[arg(long)]
-    remove_orphans: bool,
-    /// Run this many containers of a service.
-    #[arg(long, value_name = "SERVICE=COUNT", value_parser = parse_scale)]
-    scale: Vec<(String, u16)>,
-    /// Check everything and list the changes, but make none.
-    #[arg(long)]
-    dry_run: bool,
-    /// Go on also if a bind would leave its data behind, if a new mount would cover files, or if the node cannot check the change beforehand.
-    #[arg(short, long)]
-    yes: bool,
-    #[command(flatten)]
-    translate: TranslateArgs,
-}
-
-fn parse_scale(text: &str) -> Result<(String, u16), &'static str> {
-    let parts = text.split_once('=');
-    let parsed = parts.and_then(|(service, count)| Some((service.to_owned(), count.parse().ok()?)));
-    parsed.ok_or("expected a service and a number, such as web=2")
-}
 
 pub async fn create(create: CreateArgs, context: &Context) -> Outcome {
     let args = UpArgs {
@@ -114,15 +45,32 @@ pub async fn create(create: CreateArgs, context: &Context) -> Outcome {
     run(&args, context).await
 }
 
+pub async fn scale(args: ScaleArgs, context: &Context) -> Outcome {
+    let args = UpArgs {
+        create: CreateArgs {
+            services: args.counts.iter().map(|(name, _)| name.clone()).collect(),
+            scale: args.counts,
+            dry_run: args.dry_run,
+            ..CreateArgs::default()
+        },
+        no_deps: args.no_deps,
+        detach: true,
+        ..UpArgs::default()
+    };
+    run(&args, context).await
+}
+
 /// For `coracle compose run`, whose standard output is that of its command.
 pub async fn start_dependencies(
     context: &Context,
     services: Vec<String>,
     binds: Option<BindMode>,
+    quiet_pull: bool,
 ) -> Result<(), anyhow::Error> {
     let args = UpArgs {
         create: CreateArgs {
             services,
+            quiet_pull,
             translate: TranslateArgs::with_binds(binds),
             ..CreateArgs::default()
         },
@@ -137,6 +85,8 @@ pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
 
 async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     let (project, selected) = load(args, context)?;
+    args.create.build.check(&project, &selected)?;
+    args.attach.check(&selected)?;
     let plan =
         Plan::for_project(context, project, &selected, &args.create.translate, purpose).await?;
     ensure!(
@@ -189,14 +139,19 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     }
 
     let survey = plan.survey(&changes.objects).await?;
-    let up = Up {
+    let mut up = Up {
         args,
         purpose,
         plan: &plan,
         changes,
         live: &live,
         survey,
+        outdated: Vec::new(),
+        hides_pulls: args.create.quiet_pull || !context.display.shows_pulls(),
     };
+    if args.create.no_recreate {
+        up.keep_containers()?;
+    }
     if args.create.pull.as_deref() == Some("never") {
         up.check_images().await?;
     }
@@ -226,7 +181,7 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
         up.await_start().await?;
         return Ok(ExitCode::SUCCESS);
     }
-    Box::pin(up.attach(began)).await
+    Box::pin(up.attach(began, context)).await
 }
 
 /// Returns the whole project, because a service's objects also depend on the others, and these services with their dependencies.
@@ -270,6 +225,9 @@ struct Up<'a> {
     changes: Changes<'a>,
     live: &'a [Workload],
     survey: Survey,
+    /// The services that have changed, and that `--no-recreate` only starts.
+    outdated: Vec<String>,
+    hides_pulls: bool,
 }
 
 impl Up<'_> {
@@ -282,20 +240,75 @@ impl Up<'_> {
         [self.changes.replaced.as_slice(), &self.changes.orphans].concat()
     }
 
-    /// As with Docker, the flag spares the dependencies of named services.
+    /// As with Docker, the dependencies of named services have a flag of their own.
     fn is_forced(&self, workload: &Workload) -> bool {
-        self.args.create.force_recreate
-            && workload
-                .services()
-                .any(|service| is_selected(&self.args.create.services, service))
+        let create = &self.args.create;
+        if workload
+            .services()
+            .any(|service| is_selected(&create.services, service))
+        {
+            create.force_recreate || self.args.renew_anon_volumes
+        } else {
+            self.args.always_recreate_deps && self.changes.names.contains(&workload.name())
+        }
+    }
+
+    /// Whether `--no-recreate` leaves this Deployment's settings as they are.
+    fn is_kept(&self, deployment: &str) -> bool {
+        self.args.create.no_recreate && self.live.iter().any(|live| live.name() == deployment)
+    }
+
+    /// For `--no-recreate`: only new services are applied, and the number of containers of unchanged ones.
+    fn keep_containers(&mut self) -> Result<(), anyhow::Error> {
+        ensure!(
+            self.plan.conversion.is_none()
+                && self.plan.binds.pending.is_none()
+                && self.changes.replaced.is_empty(),
+            "this change needs new containers: leave out --no-recreate"
+        );
+
+        let changed = self
+            .live
+            .iter()
+            .filter(|live| self.survey.replaces_pods_of(live.name()));
+        self.outdated = changed.flat_map(Workload::services).cloned().collect();
+        for (service, _) in &self.args.create.scale {
+            ensure!(
+                !self.outdated.contains(service),
+                "service {service} has changed, and its containers cannot differ from each other: leave out --no-recreate or --scale"
+            );
+        }
+
+        let mut applied = std::mem::take(&mut self.survey.wanted);
+        applied.retain(|wanted| {
+            let is_same_deployment = is_deployment(&wanted.object) && !wanted.has_new_template();
+            is_same_deployment || !self.is_kept(label(&wanted.object, SERVICE))
+        });
+        self.survey.wanted = applied;
+        Ok(())
+    }
+
+    /// Obeys `--timeout`.
+    async fn stop(&self, workloads: &[Workload]) -> Result<(), anyhow::Error> {
+        let deployed = &self.plan.deployed;
+        let Some(order) = orders::for_workloads(deployed, Verb::Stop, workloads) else {
+            return Ok(());
+        };
+        let order = Order {
+            grace_seconds: self.args.timeout,
+            ..order
+        };
+        orders::carry_out(deployed, order).await
     }
 
     fn pulls(&self, workload: &Workload) -> bool {
         let model = &self.plan.project.model;
-        match &self.args.create.pull {
-            Some(policy) => policy == "always",
+        match self.args.create.pull.as_deref() {
+            _ if self.is_kept(workload.name()) => false,
+            Some("always") => true,
+            Some("missing" | "never") => false,
             // The time of the last pull is not known, so an interval has always passed.
-            None => workload.services().any(|service| {
+            _ => workload.services().any(|service| {
                 let policy = model.field(["services", service, "pull_policy"]).as_str();
                 !matches!(policy, None | Some("missing" | "never" | "build"))
             }),
@@ -377,7 +390,7 @@ impl Up<'_> {
             )
         }));
 
-        if self.plan.deployed.namespace.is_none() {
+        if self.plan.deployed.namespace.is_none() && !operation::is_quiet() {
             eprintln!(
                 "Project {} is new, and its volumes are empty. `coracle compose import` copies data from Docker.",
                 self.plan.project.name
@@ -391,6 +404,9 @@ impl Up<'_> {
 
     /// Those of the services that stay. Removing a service and closing a port are what the person has asked for.
     fn lost_mounts(&self) -> Vec<Loss> {
+        if self.args.create.no_recreate {
+            return Vec::new();
+        }
         let is_selected = |workload: &&Workload| self.changes.names.contains(&workload.name());
         let before = self
             .live
@@ -445,61 +461,15 @@ impl Up<'_> {
             ports::print_addresses(deployed, &self.changes.names).await
         });
 
-        match self.args.wait_timeout {
-            0 => start.await?,
-            seconds => {
-                let result = tokio::time::timeout(Duration::from_secs(seconds), start).await;
-                result.map_err(|_| {
-                    let message = format!(
-                        "the services are not ready after {seconds} s: see `coracle compose ps -a`"
-                    );
-                    timeout_error(&deployed.session.client, &message)
-                })??;
-            }
-        }
+        wait::at_most(deployed, self.args.wait_timeout, start).await?;
         if let (Some(nodes), None) = (&self.plan.nodes, &self.plan.translation.node)
             && let Err(error) = node_images::for_failover(deployed, nodes).await
         {
             eprintln!("Warning: a failover may have to wait for an image: {error:#}");
         }
+        if operation::is_quiet() {
+            return Ok(());
+        }
         self.plan.print_storage().await
-    }
-
-    /// Follows the logs until the services end, or a signal stops them.
-    async fn attach(&self, began: Timestamp) -> Outcome {
-        let Up { args, plan, .. } = self;
-        let services = self.selected().flat_map(Workload::services);
-        let services: Vec<String> = services
-            .filter(|service| is_selected(&args.create.services, service))
-            .cloned()
-            .collect();
-        let logs = LogsArgs::attached(services.clone(), args.timestamps, args.prefix);
-
-        // Only new pods are shown from their first line.
-        let after = |container: &Container| {
-            let mut old_pods = self.live.iter().flat_map(|workload| &workload.pods);
-            old_pods
-                .any(|pod| name_of(pod) == name_of(&container.pod))
-                .then_some(began)
-        };
-
-        let mut signals = StopSignals::new()?;
-        let _interrupts = Interrupts::listen()?;
-        let attached =
-            futures::future::try_join(self.await_start(), logs.follow(&plan.deployed, after));
-        tokio::select! {
-            result = attached => return result.map(|_| ExitCode::SUCCESS),
-            () = signals.wait() => eprintln!("Stopping; press Ctrl-C again to stop waiting."),
-        }
-
-        let workloads = plan.deployed.select(&services).await?;
-        if let Some(order) = orders::for_workloads(&plan.deployed, Verb::Stop, &workloads) {
-            tokio::select! {
-                biased;
-                () = signals.wait() => eprintln!("Some services may still run: see `coracle compose ps`."),
-                result = orders::carry_out(&plan.deployed, order) => result?,
-            }
-        }
-        Ok(ExitCode::from(INTERRUPTED))
     }
 }
