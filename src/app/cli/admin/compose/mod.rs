@@ -129,8 +129,9 @@ enum ComposeVerb {
     /// Succeed if no service has `build`. Coracle builds nothing.
     Build(build::BuildArgs),
     /// Print the version of Docker Compose that Coracle follows.
-    #[command(short_flag = 'v', long_flag = "version")]
     Version(version::VersionArgs),
+    #[command(hide = true, short_flag = 'v', long_flag = "version")]
+    VersionFlag(version::VersionArgs),
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
@@ -203,7 +204,7 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         ComposeVerb::Wait(args) => Box::pin(exits::wait(&args, context)).await,
         ComposeVerb::Port(args) => ports::run(&args, context).await,
         ComposeVerb::Build(args) => build::run(&args, context),
-        ComposeVerb::Version(args) => Ok(version::run(&args)),
+        ComposeVerb::Version(args) | ComposeVerb::VersionFlag(args) => Ok(version::run(&args)),
         ComposeVerb::Other(words) => {
             let verb = words.first().map_or("", String::as_str);
             bail!(
