@@ -174,11 +174,18 @@ impl Pods {
     }
 
     /// Makes the workers of these pods look at their state again.
-    pub fn wake(&self, is_concerned: impl Fn(&Pod) -> bool) {
+    pub fn wake_matching(&self, is_concerned: impl Fn(&Pod) -> bool) {
         for handle in self.lock().values() {
             handle
                 .desired
                 .send_if_modified(|desired| is_concerned(&desired.pod));
+        }
+    }
+
+    /// Has a pod's worker look at its containers again.
+    pub fn wake(&self, uid: &str) {
+        if let Some(handle) = self.lock().get(uid) {
+            handle.desired.send_modify(|_| {});
         }
     }
 

@@ -88,8 +88,7 @@ impl Worker {
 
     /// The owner may have ended while the sandbox was made. If it has not seen this pod yet, it looks again.
     pub(super) fn confirm_network_owner(&mut self, joined: &NetworkOwner) -> Result<(), String> {
-        let is_it = |pod: &Pod| pod.metadata.uid.as_ref() == Some(&joined.pod_uid);
-        self.ctx.pods.wake(is_it);
+        self.ctx.pods.wake(&joined.pod_uid);
 
         let is_same = self.network_owner()?.as_ref() == Some(joined)
             && self.has_same_network(&joined.pod_uid) == Some(true);
@@ -100,7 +99,9 @@ impl Worker {
 
     pub(crate) fn wake_network_users(&self) {
         if service_of(&self.pod).is_some() {
-            self.ctx.pods.wake(|pod| uses_network_of(pod, &self.pod));
+            self.ctx
+                .pods
+                .wake_matching(|pod| uses_network_of(pod, &self.pod));
         }
     }
 
