@@ -1,7 +1,7 @@
-//! A group's host name and domain name, and the entries of `/etc/hosts`.
+//! A workload's host name and domain name, and the entries of `/etc/hosts`.
 
 use super::add_all;
-use super::groups::Group;
+use super::workloads::Workload;
 use crate::names::object_name;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::names::{check_label, check_subdomain};
@@ -9,17 +9,17 @@ use coracle_records::compose::{HOSTNAME_BYTES_MAX, PodOptions};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
-pub fn set(group: &Group, spec: &mut Value, options: &mut PodOptions) {
-    set_hostname(group, spec, options);
-    options.domain_name = own_name(group, "domainname").map(str::to_owned);
+pub fn set(workload: &Workload, spec: &mut Value, options: &mut PodOptions) {
+    set_hostname(workload, spec, options);
+    options.domain_name = own_name(workload, "domainname").map(str::to_owned);
     // It gets the owner's file.
-    if group.joined().is_some() {
+    if workload.joined().is_some() {
         return;
     }
 
     // Server-side apply allows each address only once.
     let mut names_by_address = json!({});
-    for entry in group
+    for entry in workload
         .network_users
         .iter()
         .flat_map(|service| service.get("extra_hosts").children())
@@ -55,18 +55,18 @@ pub fn set(group: &Group, spec: &mut Value, options: &mut PodOptions) {
     add_all(spec, ["hostAliases"], aliases);
 }
 
-fn set_hostname(group: &Group, spec: &mut Value, options: &mut PodOptions) {
-    let hostname = own_name(group, "hostname");
-    if group.uses_host_network() {
+fn set_hostname(workload: &Workload, spec: &mut Value, options: &mut PodOptions) {
+    let hostname = own_name(workload, "hostname");
+    if workload.uses_host_network() {
         spec.set("hostNetwork", true);
         options.hostname = hostname.map(str::to_owned);
         return;
     }
 
     match hostname.unwrap_or_default().to_lowercase().as_str() {
-        "" if group.replicas > 1 && group.owns_network() => {}
+        "" if workload.replicas > 1 && workload.owns_network() => {}
         // Programs such as RabbitMQ name their data after the host, so it must outlast the pod.
-        "" => spec.set("hostname", object_name(group.owner.key())),
+        "" => spec.set("hostname", object_name(workload.owner.key())),
         name if check_label(name).is_ok() => spec.set("hostname", name),
         name if check_subdomain(name).is_ok() => spec.set("hostnameOverride", name),
         name => {
@@ -77,12 +77,12 @@ fn set_hostname(group: &Group, spec: &mut Value, options: &mut PodOptions) {
 }
 
 /// The value of `key` that all users of a network get.
-fn own_name<'a>(group: &Group<'a>, key: &str) -> Option<&'a str> {
-    let (name, own) = (group.owner.get(key), group.service.get(key));
+fn own_name<'a>(workload: &Workload<'a>, key: &str) -> Option<&'a str> {
+    let (name, own) = (workload.owner.get(key), workload.service.get(key));
     if own.is_set() && own.text() != name.text() {
         own.refuse(format!(
             "the service has the names of {}, whose network it uses; set this key there",
-            group.owner.key()
+            workload.owner.key()
         ));
     }
 
@@ -91,7 +91,7 @@ fn own_name<'a>(group: &Group<'a>, key: &str) -> Option<&'a str> {
         name.refuse(format!(
             "may have at most {HOSTNAME_BYTES_MAX} ASCII characters, and no spaces"
         ));
-    } else if name.is_set() && group.service.get("uts").text() == "host" {
+    } else if name.is_set() && workload.service.get("uts").text() == "host" {
         name.refuse("cannot be combined with `uts: host`; remove one");
     }
     name.is_set().then_some(text)

@@ -7,7 +7,6 @@
 pub(crate) mod commands;
 mod container;
 mod file_tree;
-mod groups;
 mod hooks;
 mod hosts;
 mod keys;
@@ -27,6 +26,7 @@ mod subnets;
 #[cfg(test)]
 mod tests;
 mod volumes;
+mod workloads;
 
 pub use mount_checks::has_bind_near;
 pub use mounts::{RelativeBind, Storage, StorageSource, is_portable, relative_to};
@@ -40,13 +40,13 @@ use coracle_object::names::check_label;
 use coracle_object::storage::LOCAL_PATH_CLASS;
 use coracle_records::compose::{CLAIM, PROJECT};
 use coracle_records::compose_binds::HOST_PATHS;
-use groups::Group;
 use mounts::Mount;
 use serde_json::{Value, json};
 use setting::{Report, Setting};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use workloads::Workload;
 
 /// A claim must name a size, which a local one does not enforce.
 const LOCAL_CLAIM_SIZE: &str = "1Gi";
@@ -80,12 +80,12 @@ impl fmt::Display for Refusals {
 
 impl std::error::Error for Refusals {}
 
-/// What the translation of one group needs to know of the whole project.
+/// What the translation of one workload needs to know of the whole project.
 struct Context<'a> {
     project: &'a Project,
     options: &'a TranslateOptions,
     files: &'a dyn Files,
-    groups: &'a [Group<'a>],
+    workloads: &'a [Workload<'a>],
     mounts: &'a [Mount<'a>],
     addresses: subnets::Addresses,
     pinned_by: Option<String>,
@@ -108,10 +108,10 @@ pub fn translate(
         keys::check(service, "services.*");
     }
 
-    let groups = groups::of(&services);
+    let workloads = workloads::of(&services);
     let mounts = mounts::of(&services, &options);
     mount_checks::check(&root.get(options::EXTENSION), &mounts);
-    let ports = ports::of(&groups);
+    let ports = ports::of(&workloads);
 
     let pinned_by = mounts
         .iter()
@@ -128,9 +128,9 @@ pub fn translate(
         project,
         options: &options,
         files,
-        groups: &groups,
+        workloads: &workloads,
         mounts: &mounts,
-        addresses: subnets::assign(&root, &groups),
+        addresses: subnets::assign(&root, &workloads),
         pinned_by,
         node: options.node.clone().or(default_node),
         file_bytes: Cell::new(0),
@@ -139,11 +139,11 @@ pub fn translate(
     let mut objects = namespace_and_claim(&root, &options);
     volumes::annotate_claim(&mounts, &mut objects);
     let mut deployments = BTreeMap::new();
-    for (group, ports) in groups.iter().zip(&ports) {
-        objects.extend(networks::objects(&context, group, ports));
-        objects.extend(ports::services(group, ports));
-        objects.extend(pod::objects(&context, group, ports));
-        deployments.insert(group.service.key().to_owned(), group.name.clone());
+    for (workload, ports) in workloads.iter().zip(&ports) {
+        objects.extend(networks::objects(&context, workload, ports));
+        objects.extend(ports::services(workload, ports));
+        objects.extend(pod::objects(&context, workload, ports));
+        deployments.insert(workload.service.key().to_owned(), workload.name.clone());
     }
     // Names must resolve, and policies hold, before the first pod starts.
     objects.sort_by_key(|object| object.field("kind") == "Deployment");

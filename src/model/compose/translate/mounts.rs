@@ -1,10 +1,10 @@
 //! Decides where each mount of a service comes from. Reads no files.
 
-use super::groups::referenced;
 use super::keys;
 use super::mount_options::{Flags, Tmpfs, nfs_flags};
 use super::options::{BindMode, EXTENSION, Placement, TranslateOptions};
 use super::setting::Setting;
+use super::workloads::referenced;
 use crate::files::clean;
 use crate::names;
 use coracle_records::compose::anonymous_volume;

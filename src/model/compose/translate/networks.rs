@@ -1,8 +1,8 @@
-//! The networks of a group, its names in them, and their isolation.
+//! The networks of a workload, its names in them, and their isolation.
 
-use super::groups::Group;
 use super::ports::Port;
 use super::setting::Setting;
+use super::workloads::Workload;
 use super::{Context, add, keys, security};
 use crate::names::object_name;
 use coracle_object::json_fields::FieldsMut;
@@ -98,23 +98,23 @@ fn check_driver_option(option: &Setting) {
     }
 }
 
-pub fn set_options(context: &Context, group: &Group, options: &mut PodOptions) {
-    options.has_no_network = group.owner.get("network_mode").text() == "none";
-    if let Some(owner) = group.joined() {
-        let shares_ipc = security::shares_ipc(group);
+pub fn set_options(context: &Context, workload: &Workload, options: &mut PodOptions) {
+    options.has_no_network = workload.owner.get("network_mode").text() == "none";
+    if let Some(owner) = workload.joined() {
+        let shares_ipc = security::shares_ipc(workload);
         options.shared_network = Some(SharedNetwork { owner, shares_ipc });
         return;
     }
 
-    options.subnet_addresses = context.addresses.of_service(&group.name).collect();
-    options.needs_ipv6 = networks(group).iter().any(|network| network.has_ipv6);
+    options.subnet_addresses = context.addresses.of_service(&workload.name).collect();
+    options.needs_ipv6 = networks(workload).iter().any(|network| network.has_ipv6);
 }
 
-fn networks(group: &Group) -> Vec<Network> {
-    let mode = group.service.get("network_mode");
+fn networks(workload: &Workload) -> Vec<Network> {
+    let mode = workload.service.get("network_mode");
     match mode.text() {
         // An unset variable in `network_mode` leaves the model without either key.
-        "" if !group.service.get("networks").is_set() => {
+        "" if !workload.service.get("networks").is_set() => {
             let default = mode.definition("networks", "default");
             if default.is_set() {
                 vec![Network::defined_by(&default)]
@@ -123,7 +123,7 @@ fn networks(group: &Group) -> Vec<Network> {
             }
         }
         "" => {
-            let entries = group.service.get("networks").children();
+            let entries = workload.service.get("networks").children();
             entries
                 .iter()
                 .map(|entry| Network::defined_by(&entry.definition("networks", entry.key())))
@@ -140,21 +140,23 @@ fn networks(group: &Group) -> Vec<Network> {
     }
 }
 
-/// Whether the group has a network that is not internal. Docker publishes ports only through such a one.
-pub fn has_gateway(group: &Group) -> bool {
-    networks(group).iter().any(|network| !network.is_internal)
+/// Whether the workload has a network that is not internal. Docker publishes ports only through such a one.
+pub fn has_gateway(workload: &Workload) -> bool {
+    networks(workload)
+        .iter()
+        .any(|network| !network.is_internal)
 }
 
-pub fn labels(group: &Group) -> Vec<String> {
-    networks(group)
+pub fn labels(workload: &Workload) -> Vec<String> {
+    networks(workload)
         .into_iter()
         .map(|network| network.label)
         .collect()
 }
 
-/// The group's headless Service and its NetworkPolicy.
-pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
-    let labels = group.service.get("labels");
+/// The workload's headless Service and its NetworkPolicy.
+pub fn objects(context: &Context, workload: &Workload, ports: &[Port]) -> Vec<Value> {
+    let labels = workload.service.get("labels");
     let is_for_proxy =
         |label: &Setting| label.key().starts_with("traefik.") || label.key().starts_with("caddy");
     if labels.children().iter().any(is_for_proxy) {
@@ -162,25 +164,25 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
             "no proxy reads these labels, so they route and protect nothing; write an Ingress",
         );
     }
-    if !group.owns_network() {
+    if !workload.owns_network() {
         return Vec::new();
     }
 
-    let mut service = group.object("v1", "Service", &group.name);
-    service.set("spec", json!({"clusterIP": "None", "publishNotReadyAddresses": true, "selector": group.selector()}));
+    let mut service = workload.object("v1", "Service", &workload.name);
+    service.set("spec", json!({"clusterIP": "None", "publishNotReadyAddresses": true, "selector": workload.selector()}));
     service.set(
         ["metadata", "annotations", NETWORKS],
-        json!(memberships(context, group)).to_string(),
+        json!(memberships(context, workload)).to_string(),
     );
-    let aliases = aliases(context, group);
+    let aliases = aliases(context, workload);
     if !aliases.is_empty() {
         service.set(["metadata", "annotations", ALIASES], aliases.join(","));
     }
 
-    if group.uses_host_network() {
+    if workload.uses_host_network() {
         vec![service]
     } else {
-        vec![service, policy(group, ports)]
+        vec![service, policy(workload, ports)]
     }
 }
 
@@ -199,8 +201,8 @@ struct Name<'a> {
     scope: Scope,
 }
 
-/// All names that lead to `group`.
-fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
+/// All names that lead to `workload`.
+fn names<'a>(workload: &Workload<'a>, workloads: &[Workload<'a>]) -> Vec<Name<'a>> {
     let mut names = Vec::new();
     let mut insert = |origin: &Setting<'a>, text: &str, scope: Scope| {
         names.push(Name {
@@ -210,7 +212,7 @@ fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
         });
     };
 
-    for service in &group.network_users {
+    for service in &workload.network_users {
         insert(service, service.key(), Scope::AllNetworks);
         let container_name = service.get("container_name");
         if !container_name.is_set() {
@@ -228,13 +230,13 @@ fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
         }
     }
 
-    for client in groups.iter().map(|other| &other.service) {
+    for client in workloads.iter().map(|other| &other.service) {
         for link in client.get("links").children() {
             let (target, alias) = link
                 .text()
                 .split_once(':')
                 .unwrap_or((link.text(), link.text()));
-            if group.answers_for(target) {
+            if workload.answers_for(target) {
                 insert(&link, alias, Scope::Link);
             }
         }
@@ -245,16 +247,16 @@ fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
 }
 
 /// What the DNS server needs to answer each service by its own networks.
-fn memberships(context: &Context, group: &Group) -> Memberships {
+fn memberships(context: &Context, workload: &Workload) -> Memberships {
     let mut memberships = Memberships::default();
-    for client in &group.network_users {
+    for client in &workload.network_users {
         for link in client.get("links").children() {
             let (target, alias) = link
                 .text()
                 .split_once(':')
                 .unwrap_or((link.text(), link.text()));
             if let Some(other) = context
-                .groups
+                .workloads
                 .iter()
                 .find(|other| other.answers_for(target))
             {
@@ -265,24 +267,24 @@ fn memberships(context: &Context, group: &Group) -> Memberships {
         }
     }
     // Docker has no names on its default bridge, so any answer will do.
-    if group.owner.get("network_mode").is_set() {
+    if workload.owner.get("network_mode").is_set() {
         return memberships;
     }
 
-    let names = names(group, context.groups);
-    for network in networks(group) {
+    let names = names(workload, context.workloads);
+    for network in networks(workload) {
         let own = names.iter().filter(|name| match &name.scope {
             Scope::AllNetworks => true,
             Scope::Network(label) => *label == network.label,
             Scope::Link => false,
         });
-        let in_subnet = context.addresses.get(&group.name, &network.key);
+        let in_subnet = context.addresses.get(&workload.name, &network.key);
         let membership = Membership {
             is_shared: network.is_shared,
             is_internal: network.is_internal,
             names: own
                 .map(|name| name.text.clone())
-                .chain([group.name.clone()])
+                .chain([workload.name.clone()])
                 .collect(),
             has_subnet: in_subnet.is_some(),
             address: in_subnet.filter(|own| own.is_fixed).map(|own| own.address),
@@ -292,16 +294,16 @@ fn memberships(context: &Context, group: &Group) -> Memberships {
     memberships
 }
 
-fn aliases(context: &Context, group: &Group) -> Vec<String> {
+fn aliases(context: &Context, workload: &Workload) -> Vec<String> {
     let mut aliases = BTreeSet::new();
-    for Name { text, origin, .. } in names(group, context.groups) {
+    for Name { text, origin, .. } in names(workload, context.workloads) {
         if !text
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
         {
             origin.warn(format!("{text:?} is no DNS name, and does not resolve"));
         } else if !context
-            .groups
+            .workloads
             .iter()
             .any(|other| other.owns_network() && other.name == text)
         {
@@ -310,7 +312,7 @@ fn aliases(context: &Context, group: &Group) -> Vec<String> {
     }
 
     if aliases.len() > ALIASES_MAX {
-        group.owner.refuse(format!(
+        workload.owner.refuse(format!(
             "has more than {ALIASES_MAX} names; remove some aliases"
         ));
     }
@@ -318,13 +320,13 @@ fn aliases(context: &Context, group: &Group) -> Vec<String> {
 }
 
 /// A rule with an empty list allows everything, so such a rule is left out.
-fn policy(group: &Group, ports: &[Port]) -> Value {
-    let networks = networks(group);
+fn policy(workload: &Workload, ports: &[Port]) -> Value {
+    let networks = networks(workload);
     let mut peers: Vec<Value> = networks.iter().map(Network::peer).collect();
     let mut spec =
-        json!({"podSelector": {"matchLabels": group.selector()}, "policyTypes": ["Ingress"]});
+        json!({"podSelector": {"matchLabels": workload.selector()}, "policyTypes": ["Ingress"]});
 
-    if !has_gateway(group) {
+    if !has_gateway(workload) {
         add(spec.field_mut("policyTypes"), json!("Egress"));
         if !peers.is_empty() {
             spec.set("egress", json!([{"to": peers}]));
@@ -349,7 +351,7 @@ fn policy(group: &Group, ports: &[Port]) -> Value {
         add(spec.field_mut("ingress"), json!({"ports": open}));
     }
 
-    let mut policy = group.object("networking.k8s.io/v1", "NetworkPolicy", &group.name);
+    let mut policy = workload.object("networking.k8s.io/v1", "NetworkPolicy", &workload.name);
     policy.set("spec", spec);
     policy
 }

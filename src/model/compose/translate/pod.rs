@@ -1,11 +1,11 @@
-//! A group's Deployment, and the Secrets that its pods use.
+//! A workload's Deployment, and the Secrets that its pods use.
 
 use super::commands::SECRET_SUFFIX;
 use super::container::Container;
 use super::file_tree::SECRET_BYTES_MAX;
-use super::groups::Group;
 use super::ports::{self, Port};
 use super::setting::Setting;
+use super::workloads::Workload;
 use super::{Context, add, hosts, networks, resolver, security, volumes};
 use crate::names;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -28,7 +28,7 @@ pub const ARCHITECTURE: &str = "kubernetes.io/arch";
 const GRACE_SECONDS: i32 = 10;
 
 pub struct Pod<'a> {
-    group: &'a Group<'a>,
+    workload: &'a Workload<'a>,
     spec: Value,
     secrets: BTreeMap<String, Value>,
 }
@@ -43,7 +43,7 @@ impl Pod<'_> {
         {
             origin.refuse("is larger than 1 MiB; put the content into a volume");
         }
-        let mut secret = self.group.object("v1", "Secret", name);
+        let mut secret = self.workload.object("v1", "Secret", name);
         for (key, content) in data {
             secret.set(["data", key], BASE64_STANDARD.encode(content));
         }
@@ -62,59 +62,59 @@ impl Pod<'_> {
     }
 }
 
-pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
+pub fn objects(context: &Context, workload: &Workload, ports: &[Port]) -> Vec<Value> {
     let mut pod = Pod {
-        group,
-        spec: spec(context, group),
+        workload,
+        spec: spec(context, workload),
         secrets: BTreeMap::new(),
     };
     let mut options = PodOptions {
-        depends_on: group.dependencies.clone(),
+        depends_on: workload.dependencies.clone(),
         pinned_by: context.pinned_by.clone(),
         ..PodOptions::default()
     };
-    networks::set_options(context, group, &mut options);
-    hosts::set(group, &mut pod.spec, &mut options);
-    resolver::set(group, &mut pod.spec, &mut options);
+    networks::set_options(context, workload, &mut options);
+    hosts::set(workload, &mut pod.spec, &mut options);
+    resolver::set(workload, &mut pod.spec, &mut options);
 
-    let service = &group.service;
+    let service = &workload.service;
     let mut container = Container::new(service, &mut pod);
     let mounts = context.mounts.iter();
     for mount in mounts.filter(|mount| mount.service == service.key()) {
         volumes::attach(context, mount, &mut pod, &mut container);
     }
-    ports::set_host_ports(context, group, ports, &mut container.spec);
+    ports::set_host_ports(context, workload, ports, &mut container.spec);
     add(pod.spec.field_mut("containers"), container.spec);
     options.containers.insert(container.name, container.options);
 
-    let mut labels = group.selector();
+    let mut labels = workload.selector();
     labels.set(PROJECT, context.project.name.as_str());
-    for label in networks::labels(group) {
+    for label in networks::labels(workload) {
         labels.set(&label, "true");
     }
     let mut annotations = json!({
         POD_OPTIONS: json!(options).to_string(),
         CHECKSUM: checksum(&pod.secrets),
     });
-    volumes::annotate_pod(context, group, &mut annotations);
+    volumes::annotate_pod(context, workload, &mut annotations);
     let spec = json!({
-        "replicas": group.replicas,
+        "replicas": workload.replicas,
         "strategy": {"type": "Recreate"},
-        "selector": {"matchLabels": group.selector()},
+        "selector": {"matchLabels": workload.selector()},
         "template": {"metadata": {"labels": labels, "annotations": annotations}, "spec": pod.spec},
     });
 
-    let mut deployment = group.object("apps/v1", "Deployment", &group.name);
+    let mut deployment = workload.object("apps/v1", "Deployment", &workload.name);
     deployment.set("spec", spec);
-    if let Some(role) = role(context, group, ports, &options) {
+    if let Some(role) = role(context, workload, ports, &options) {
         deployment.set(["metadata", "annotations", ROLE], role);
     }
-    if !group.restarts_with.is_empty() {
-        let names: Vec<&str> = group.restarts_with.iter().map(String::as_str).collect();
+    if !workload.restarts_with.is_empty() {
+        let names: Vec<&str> = workload.restarts_with.iter().map(String::as_str).collect();
         deployment.set(["metadata", "annotations", RESTARTS_WITH], names.join(","));
     }
     if let Some(seconds) = service.get("healthcheck").get("start_interval").seconds() {
-        let intervals = json!({&group.name: seconds}).to_string();
+        let intervals = json!({&workload.name: seconds}).to_string();
         deployment.set(["metadata", "annotations", START_INTERVALS], intervals);
     }
     pod.secrets.into_values().chain([deployment]).collect()
@@ -136,14 +136,17 @@ fn checksum(secrets: &BTreeMap<String, Value>) -> String {
 /// `None`: its end does not matter, because it restarts, or only its exit code can tell.
 fn role(
     context: &Context,
-    group: &Group,
+    workload: &Workload,
     ports: &[Port],
     options: &PodOptions,
 ) -> Option<&'static str> {
-    let mut awaited = context.groups.iter().flat_map(|other| &other.dependencies);
+    let mut awaited = context
+        .workloads
+        .iter()
+        .flat_map(|other| &other.dependencies);
     let is_awaited =
-        awaited.any(|one| one.deployment == group.name && one.condition == Condition::Completed);
-    let has_profile = group.service.get("profiles").is_set();
+        awaited.any(|one| one.deployment == workload.name && one.condition == Condition::Completed);
+    let has_profile = workload.service.get("profiles").is_set();
 
     if options
         .containers
@@ -159,8 +162,8 @@ fn role(
 }
 
 /// The pod's spec without containers.
-fn spec(context: &Context, group: &Group) -> Value {
-    let service = &group.service;
+fn spec(context: &Context, workload: &Workload) -> Value {
+    let service = &workload.service;
     let grace_seconds = service.get("stop_grace_period").seconds();
     let mut spec = json!({
         "os": {"name": "linux"},
@@ -189,11 +192,11 @@ fn spec(context: &Context, group: &Group) -> Value {
         );
     }
     check_runtime(service);
-    check_placement(service, group.replicas);
+    check_placement(service, workload.replicas);
     set_platform(&service.get("platform"), &mut spec);
 
-    security::set_namespaces(group, &mut spec);
-    security::set_sysctls(group, &mut spec);
+    security::set_namespaces(workload, &mut spec);
+    security::set_sysctls(workload, &mut spec);
     spec
 }
 

@@ -1,7 +1,7 @@
 //! Published ports: load balancers, node ports and host ports.
 
-use super::groups::Group;
 use super::setting::Setting;
+use super::workloads::Workload;
 use super::{Context, add, networks};
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::compose_network::PUBLISHED;
@@ -46,20 +46,21 @@ impl Port {
     }
 }
 
-/// The ports of each group.
-pub fn of(groups: &[Group]) -> Vec<Vec<Port>> {
+/// The ports of each workload.
+pub fn of(workloads: &[Workload]) -> Vec<Vec<Port>> {
     let mut taken: Vec<(Port, &str)> = Vec::new();
-    for group in groups
+    for workload in workloads
         .iter()
-        .filter(|group| group.replicas > 0 && group.owns_network())
+        .filter(|workload| workload.replicas > 0 && workload.owns_network())
     {
-        for service in &group.network_users {
+        for service in &workload.network_users {
             let list = service.get("ports");
-            if list.is_set() && matches!(group.owner.get("network_mode").text(), "host" | "none") {
+            if list.is_set() && matches!(workload.owner.get("network_mode").text(), "host" | "none")
+            {
                 list.warn("has no effect with this `network_mode`, as under Docker");
                 continue;
             }
-            if list.is_set() && !networks::has_gateway(group) {
+            if list.is_set() && !networks::has_gateway(workload) {
                 list.warn(
                     "has no effect if all the service's networks are internal, as under Docker",
                 );
@@ -75,11 +76,11 @@ pub fn of(groups: &[Group]) -> Vec<Vec<Port>> {
             }
 
             for entry in &entries {
-                let Some(port) = parse(entry, group) else {
+                let Some(port) = parse(entry, workload) else {
                     continue;
                 };
                 // Files list a port twice for IPv4 and IPv6.
-                let claim = (port, group.owner.key());
+                let claim = (port, workload.owner.key());
                 if taken.contains(&claim) {
                     continue;
                 }
@@ -97,16 +98,16 @@ pub fn of(groups: &[Group]) -> Vec<Vec<Port>> {
         }
     }
 
-    let ports_of = |group: &Group| {
+    let ports_of = |workload: &Workload| {
         let own = taken
             .iter()
-            .filter(|(_, owner)| *owner == group.service.key());
+            .filter(|(_, owner)| *owner == workload.service.key());
         own.map(|(port, _)| port.clone()).collect()
     };
-    groups.iter().map(ports_of).collect()
+    workloads.iter().map(ports_of).collect()
 }
 
-fn parse(entry: &Setting, group: &Group) -> Option<Port> {
+fn parse(entry: &Setting, workload: &Workload) -> Option<Port> {
     let target = entry.get("target").integer::<u16>();
     let protocol = entry.get("protocol").text().to_uppercase();
     let published = match entry.get("published").text().split('-').next() {
@@ -128,7 +129,7 @@ fn parse(entry: &Setting, group: &Group) -> Option<Port> {
         (Some(address), None) => entry.refuse(format!(
             "a port on {address} needs a number; write ADDRESS:{target}:{target}"
         )),
-        (Some(_), _) if group.replicas > 1 => {
+        (Some(_), _) if workload.replicas > 1 => {
             entry.refuse("replicas cannot share a port on one address; remove the address");
         }
         _ => {}
@@ -145,15 +146,15 @@ fn parse(entry: &Setting, group: &Group) -> Option<Port> {
     })
 }
 
-pub fn services(group: &Group, ports: &[Port]) -> Vec<Value> {
+pub fn services(workload: &Workload, ports: &[Port]) -> Vec<Value> {
     let on_all_addresses = ports.iter().filter(|port| port.address.is_none());
     let (numbered, unnumbered): (Vec<_>, Vec<_>) =
         on_all_addresses.partition(|port| port.published.is_some());
 
     let mut services = Vec::new();
     if !numbered.is_empty() {
-        let mut balancer = service(group, "ports", "LoadBalancer", &numbered);
-        let sharing_key = format!("compose-{}", group.owner.project().name);
+        let mut balancer = service(workload, "ports", "LoadBalancer", &numbered);
+        let sharing_key = format!("compose-{}", workload.owner.project().name);
         balancer.set(
             ["metadata", "annotations", "metallb.io/allow-shared-ip"],
             sharing_key,
@@ -162,12 +163,12 @@ pub fn services(group: &Group, ports: &[Port]) -> Vec<Value> {
         services.push(balancer);
     }
     if !unnumbered.is_empty() {
-        services.push(service(group, "node-ports", "NodePort", &unnumbered));
+        services.push(service(workload, "node-ports", "NodePort", &unnumbered));
     }
     services
 }
 
-fn service(group: &Group, suffix: &str, service_type: &str, ports: &[&Port]) -> Value {
+fn service(workload: &Workload, suffix: &str, service_type: &str, ports: &[&Port]) -> Value {
     let entries = ports.iter().map(|port| {
         let number = port.published.unwrap_or(port.target);
         let name = format!("{}-{number}", port.protocol.to_lowercase());
@@ -179,21 +180,27 @@ fn service(group: &Group, suffix: &str, service_type: &str, ports: &[&Port]) -> 
     });
     let spec = json!({
         "type": service_type,
-        "selector": group.selector(),
+        "selector": workload.selector(),
         // Under Docker a failing health check closes no port.
         "publishNotReadyAddresses": true,
         "ports": entries.collect::<Vec<_>>(),
     });
 
-    let mut service = group.object("v1", "Service", &format!("{}-{suffix}", group.name));
+    let mut service = workload.object("v1", "Service", &format!("{}-{suffix}", workload.name));
     service.set(["metadata", "annotations", PUBLISHED], "true");
     service.set("spec", spec);
     service
 }
 
-pub fn set_host_ports(context: &Context, group: &Group, ports: &[Port], container: &mut Value) {
+pub fn set_host_ports(
+    context: &Context,
+    workload: &Workload,
+    ports: &[Port],
+    container: &mut Value,
+) {
     // The templates of 0.4.0 have these ports. Without them, an upgrade would replace the pods of a folder's or a release's project.
-    let needs_loopback = group.replicas == 1 && context.groups.iter().any(Group::uses_host_network);
+    let needs_loopback =
+        workload.replicas == 1 && context.workloads.iter().any(Workload::uses_host_network);
     let loopback = needs_loopback.then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
     let (bound, unbound): (Vec<&Port>, Vec<&Port>) =
@@ -206,7 +213,7 @@ pub fn set_host_ports(context: &Context, group: &Group, ports: &[Port], containe
         // Server-side apply identifies a container's ports by number and protocol.
         if targets.contains(&(port.target, &port.protocol)) {
             if port.address.is_some() {
-                group.owner.get("ports").refuse(format!(
+                workload.owner.get("ports").refuse(format!(
                     "port {} can be published on one address or on all; keep one entry",
                     port.target
                 ));

@@ -1,8 +1,8 @@
-//! A group's DNS servers, search domains and resolver options.
+//! A workload's DNS servers, search domains and resolver options.
 
 use super::add_all;
-use super::groups::Group;
 use super::setting::Setting;
+use super::workloads::Workload;
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::compose::{NAMESERVERS_MAX, PodOptions};
 use serde_json::{Value, json};
@@ -11,14 +11,14 @@ use std::net::IpAddr;
 /// The C library reads no more from `resolv.conf`, also under Docker.
 const LISTED_SERVERS_MAX: usize = 3;
 
-pub fn set(group: &Group, spec: &mut Value, options: &mut PodOptions) {
+pub fn set(workload: &Workload, spec: &mut Value, options: &mut PodOptions) {
     // It gets the owner's file.
-    if group.joined().is_some() {
+    if workload.joined().is_some() {
         return;
     }
 
     let entries = |key: &'static str| {
-        group
+        workload
             .network_users
             .iter()
             .flat_map(move |service| service.get(key).children())
@@ -36,7 +36,7 @@ pub fn set(group: &Group, spec: &mut Value, options: &mut PodOptions) {
             Ok(address) => servers.push(address),
         }
     }
-    if !group.uses_host_network() {
+    if !workload.uses_host_network() {
         // Like Docker's, the cluster's DNS answers the project's names, and forwards the rest.
         options.nameservers = servers;
     } else if !servers.is_empty() {

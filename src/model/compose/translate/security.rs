@@ -2,8 +2,8 @@
 
 use super::add_all;
 use super::container::Container;
-use super::groups::{Group, referenced};
 use super::setting::Setting;
+use super::workloads::{Workload, referenced};
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::sysctls::Namespace;
 use serde_json::{Value, json};
@@ -91,17 +91,17 @@ fn set_option(service: &Setting, option: &Setting, context: &mut Value) {
     }
 }
 
-pub fn set_namespaces(group: &Group, spec: &mut Value) {
-    let service = &group.service;
+pub fn set_namespaces(workload: &Workload, spec: &mut Value) {
+    let service = &workload.service;
     for key in ["pid", "ipc", "uts", "cgroup", "userns_mode"] {
         let mode = service.get(key);
         match (key, mode.text()) {
             ("pid", "host") => spec.set("hostPID", true),
             ("ipc", "host") => spec.set("hostIPC", true),
             (_, "" | "private") | ("userns_mode", "host") | ("ipc", "shareable") => {}
-            ("uts", "host") if group.uses_host_network() => {}
-            ("ipc", other) if referenced(other, &group.network_users).is_some() => {
-                check_shared_ipc(group, &mode);
+            ("uts", "host") if workload.uses_host_network() => {}
+            ("ipc", other) if referenced(other, &workload.network_users).is_some() => {
+                check_shared_ipc(workload, &mode);
             }
             ("uts" | "ipc", other) if other != "none" => {
                 mode.refuse(format!("also needs `network_mode: {other}`"));
@@ -113,9 +113,9 @@ pub fn set_namespaces(group: &Group, spec: &mut Value) {
     }
 }
 
-fn check_shared_ipc(group: &Group, mode: &Setting) {
+fn check_shared_ipc(workload: &Workload, mode: &Setting) {
     let is_on_host = |service: &Setting| service.get("ipc").text() == "host";
-    if group.uses_host_network() || group.network_users.iter().any(is_on_host) {
+    if workload.uses_host_network() || workload.network_users.iter().any(is_on_host) {
         mode.refuse(
             "cannot be shared beside the host's namespaces; give both services `ipc: host`",
         );
@@ -123,21 +123,21 @@ fn check_shared_ipc(group: &Group, mode: &Setting) {
 }
 
 /// Users of one network that share an IPC namespace all get the owner's.
-pub fn shares_ipc(group: &Group) -> bool {
-    let users = &group.network_users;
+pub fn shares_ipc(workload: &Workload) -> bool {
+    let users = &workload.network_users;
     users.iter().any(|user| {
         referenced(user.get("ipc").text(), users)
-            .is_some_and(|other| [user.key(), other.key()].contains(&group.service.key()))
+            .is_some_and(|other| [user.key(), other.key()].contains(&workload.service.key()))
     })
 }
 
-pub fn set_sysctls(group: &Group, spec: &mut Value) {
+pub fn set_sysctls(workload: &Workload, spec: &mut Value) {
     let mut entries = Vec::new();
-    for sysctl in group.service.get("sysctls").children() {
+    for sysctl in workload.service.get("sysctls").children() {
         let (name, value) = (sysctl.key(), sysctl.text());
         let is_of_pod = match Namespace::of(name) {
-            Some(Namespace::Network) => !group.uses_host_network(),
-            Some(Namespace::Ipc) => group.service.get("ipc").text() != "host",
+            Some(Namespace::Network) => !workload.uses_host_network(),
+            Some(Namespace::Ipc) => workload.service.get("ipc").text() != "host",
             None => false,
         };
 

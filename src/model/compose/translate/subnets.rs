@@ -1,7 +1,7 @@
 //! Gives each service its addresses on the networks that have a `subnet`.
 
-use super::groups::Group;
 use super::setting::Setting;
+use super::workloads::Workload;
 use coracle_records::compose_network::{SUBNETS_MAX, SubnetAddress};
 use ipnet::Ipv4Net;
 use sha2::{Digest, Sha256};
@@ -124,30 +124,30 @@ fn parse_host(setting: &Setting, range: Ipv4Net) -> Option<Ipv4Addr> {
     address
 }
 
-pub fn assign(root: &Setting, groups: &[Group]) -> Addresses {
+pub fn assign(root: &Setting, workloads: &[Workload]) -> Addresses {
     let mut addresses = Addresses::default();
     let mut ranges: Vec<Ipv4Net> = Vec::new();
     for network in root.get("networks").children() {
         let key = network.key();
-        let fixed_of = |group: &Group| {
-            group
+        let fixed_of = |workload: &Workload| {
+            workload
                 .service
                 .get("networks")
                 .get(key)
                 .get("ipv4_address")
                 .is_set()
         };
-        let mut members: Vec<&Group> = groups
+        let mut members: Vec<&Workload> = workloads
             .iter()
-            .filter(|group| group.service.get("networks").value.get(key).is_some())
+            .filter(|workload| workload.service.get("networks").value.get(key).is_some())
             .collect();
         // The fixed addresses are taken first.
-        members.sort_by_key(|group| (!fixed_of(group), &group.name));
+        members.sort_by_key(|workload| (!fixed_of(workload), &workload.name));
 
         let Some(mut subnet) = Subnet::of(&network) else {
             if !network.get("ipam").get("config").is_set() {
-                for group in members.iter().filter(|group| fixed_of(group)) {
-                    group.service.get("networks").get(key).get("ipv4_address").refuse(
+                for workload in members.iter().filter(|workload| fixed_of(workload)) {
+                    workload.service.get("networks").get(key).get("ipv4_address").refuse(
                         "needs the network's `ipam.config` with a subnet in this project; for an address on the LAN, publish ports",
                     );
                 }
@@ -164,17 +164,21 @@ pub fn assign(root: &Setting, groups: &[Group]) -> Addresses {
         }
         ranges.push(subnet.range);
 
-        for group in members {
-            let fixed = group.service.get("networks").get(key).get("ipv4_address");
-            if fixed.is_set() && group.replicas > 1 {
+        for workload in members {
+            let fixed = workload
+                .service
+                .get("networks")
+                .get(key)
+                .get("ipv4_address");
+            if fixed.is_set() && workload.replicas > 1 {
                 fixed.refuse("only one replica can have it; use the service's name");
             }
             let address = if fixed.is_set() {
                 subnet.take_fixed(&fixed)
             } else {
-                subnet.take_any(&group.service)
+                subnet.take_any(&workload.service)
             };
-            let own = addresses.0.entry(group.name.clone()).or_default();
+            let own = addresses.0.entry(workload.name.clone()).or_default();
             own.extend(address.map(|address| {
                 let assigned = SubnetAddress {
                     address,

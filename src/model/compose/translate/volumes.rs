@@ -2,11 +2,11 @@
 
 use super::container::Container;
 use super::file_tree::{Entry, FileTree, charge};
-use super::groups::Group;
 use super::mount_options::Tmpfs;
 use super::mounts::{Mount, Source, StorageSource, inherited_directories, relative_to};
 use super::pod::Pod;
 use super::setting::Setting;
+use super::workloads::Workload;
 use super::{Context, add};
 use crate::files::clean;
 use crate::{FileKind, Metadata, names};
@@ -75,11 +75,14 @@ pub fn attach(context: &Context, mount: &Mount, pod: &mut Pod, container: &mut C
 }
 
 /// Adds [`VOLUMES_FROM`] to the `annotations` of a pod that needs it.
-pub fn annotate_pod(context: &Context, group: &Group, annotations: &mut Value) {
-    let services = context.groups.iter().map(|other| other.service.clone());
-    let directories = inherited_directories(&group.service, &Vec::from_iter(services));
+pub fn annotate_pod(context: &Context, workload: &Workload, annotations: &mut Value) {
+    let services = context.workloads.iter().map(|other| other.service.clone());
+    let directories = inherited_directories(&workload.service, &Vec::from_iter(services));
     if !directories.is_empty() {
-        annotations.set(VOLUMES_FROM, json!({&group.name: directories}).to_string());
+        annotations.set(
+            VOLUMES_FROM,
+            json!({&workload.name: directories}).to_string(),
+        );
     }
 }
 

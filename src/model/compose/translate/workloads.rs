@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// A service as a Deployment.
-pub struct Group<'a> {
+pub struct Workload<'a> {
     /// The name of the Deployment and of its container.
     pub name: String,
     pub service: Setting<'a>,
@@ -19,11 +19,11 @@ pub struct Group<'a> {
     pub network_users: Vec<Setting<'a>>,
     pub replicas: i32,
     pub dependencies: Vec<Dependency>,
-    /// The other groups whose new pods restart this one.
+    /// The other workloads whose new pods restart this one.
     pub restarts_with: BTreeSet<String>,
 }
 
-impl Group<'_> {
+impl Workload<'_> {
     pub fn owns_network(&self) -> bool {
         self.service.key() == self.owner.key()
     }
@@ -54,18 +54,18 @@ impl Group<'_> {
 }
 
 /// Each comes after its dependencies.
-pub fn of<'a>(services: &[Setting<'a>]) -> Vec<Group<'a>> {
+pub fn of<'a>(services: &[Setting<'a>]) -> Vec<Workload<'a>> {
     let owners: Vec<_> = services
         .iter()
         .map(|service| network_owner(service, services))
         .collect();
-    let mut groups = Vec::new();
+    let mut workloads = Vec::new();
     for (service, &owner) in services.iter().zip(&owners) {
         let others = services.iter().zip(&owners).filter(|(other, its_owner)| {
             its_owner.key() == owner.key() && other.key() != owner.key()
         });
         let users = [owner].into_iter().chain(others.map(|(other, _)| other));
-        groups.push(Group {
+        workloads.push(Workload {
             name: object_name(service.key()),
             service: service.clone(),
             owner: owner.clone(),
@@ -76,43 +76,48 @@ pub fn of<'a>(services: &[Setting<'a>]) -> Vec<Group<'a>> {
         });
     }
 
-    let lists: Vec<_> = groups
+    let lists: Vec<_> = workloads
         .iter()
-        .map(|group| (dependencies(group, &groups), restarts_with(group, &groups)))
+        .map(|workload| {
+            (
+                dependencies(workload, &workloads),
+                restarts_with(workload, &workloads),
+            )
+        })
         .collect();
-    for (group, (dependencies, restarts_with)) in groups.iter_mut().zip(lists) {
-        group.dependencies = dependencies;
-        group.restarts_with = restarts_with;
-        follow_owner(group);
+    for (workload, (dependencies, restarts_with)) in workloads.iter_mut().zip(lists) {
+        workload.dependencies = dependencies;
+        workload.restarts_with = restarts_with;
+        follow_owner(workload);
     }
-    in_starting_order(groups)
+    in_starting_order(workloads)
 }
 
 /// The owner's next pod has another network namespace, whatever `depends_on` says.
-fn follow_owner(group: &mut Group) {
-    let Some(owner) = group.joined() else {
+fn follow_owner(workload: &mut Workload) {
+    let Some(owner) = workload.joined() else {
         return;
     };
-    if group.replicas > 0 && replicas(&group.owner) != 1 {
-        group.service.get("network_mode").refuse(format!(
+    if workload.replicas > 0 && replicas(&workload.owner) != 1 {
+        workload.service.get("network_mode").refuse(format!(
             "{} must have one replica; or leave this service out with --without",
-            group.owner.key()
+            workload.owner.key()
         ));
     }
 
-    if !group
+    if !workload
         .dependencies
         .iter()
         .any(|needed| needed.deployment == owner)
     {
-        group.dependencies.push(Dependency {
+        workload.dependencies.push(Dependency {
             deployment: owner.clone(),
             container: owner.clone(),
             condition: Condition::Started,
             is_optional: false,
         });
     }
-    group.restarts_with.insert(owner);
+    workload.restarts_with.insert(owner);
 }
 
 /// The service that `service:NAME` or `container:NAME` refers to.
@@ -154,16 +159,16 @@ fn replicas(service: &Setting) -> i32 {
     count.integer::<u8>().map_or(1, i32::from)
 }
 
-fn dependencies(group: &Group, groups: &[Group]) -> Vec<Dependency> {
+fn dependencies(workload: &Workload, workloads: &[Workload]) -> Vec<Dependency> {
     let mut list = Vec::new();
-    for entry in group.service.get("depends_on").children() {
+    for entry in workload.service.get("depends_on").children() {
         let name = entry.key();
         let is_optional = entry.get("required").is_false();
-        let Some(other) = groups
+        let Some(other) = workloads
             .iter()
             .find(|other| other.service.key() == name && other.replicas > 0)
         else {
-            if !is_optional && group.replicas > 0 {
+            if !is_optional && workload.replicas > 0 {
                 entry.warn(format!(
                     "{name} does not run, so the service does not wait for it"
                 ));
@@ -197,13 +202,13 @@ fn dependencies(group: &Group, groups: &[Group]) -> Vec<Dependency> {
     list
 }
 
-fn restarts_with(group: &Group, groups: &[Group]) -> BTreeSet<String> {
-    let entries = group.service.get("depends_on").children().into_iter();
+fn restarts_with(workload: &Workload, workloads: &[Workload]) -> BTreeSet<String> {
+    let entries = workload.service.get("depends_on").children().into_iter();
     entries
         // The loader also sets `restart` for links and shared namespaces.
         .filter(|entry| entry.value.field("restart") == true)
         .filter_map(|entry| {
-            groups
+            workloads
                 .iter()
                 .find(|other| other.service.key() == entry.key())
         })
@@ -212,22 +217,25 @@ fn restarts_with(group: &Group, groups: &[Group]) -> BTreeSet<String> {
 }
 
 /// The loader has refused cycles, but `network_mode: container:NAME` can close one.
-fn in_starting_order(mut waiting: Vec<Group>) -> Vec<Group> {
+fn in_starting_order(mut waiting: Vec<Workload>) -> Vec<Workload> {
     let mut started = BTreeSet::new();
     let mut ordered = Vec::new();
-    while let Some(next) = waiting.iter().position(|group| {
-        let mut needed = group.dependencies.iter();
+    while let Some(next) = waiting.iter().position(|workload| {
+        let mut needed = workload.dependencies.iter();
         needed.all(|needed| started.contains(&needed.deployment))
     }) {
-        let group = waiting.remove(next);
-        started.insert(group.name.clone());
-        ordered.push(group);
+        let workload = waiting.remove(next);
+        started.insert(workload.name.clone());
+        ordered.push(workload);
     }
 
-    for group in waiting.iter().filter(|group| group.joined().is_some()) {
-        group.service.get("network_mode").refuse(format!(
+    for workload in waiting
+        .iter()
+        .filter(|workload| workload.joined().is_some())
+    {
+        workload.service.get("network_mode").refuse(format!(
             "{} cannot start first, because the services wait for each other; remove one `depends_on`",
-            group.owner.key()
+            workload.owner.key()
         ));
     }
     ordered.extend(waiting);
