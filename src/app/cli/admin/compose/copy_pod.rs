@@ -248,6 +248,9 @@ fn pod(workload: &Workload, container: &Container, name: &str) -> Value {
 
     let mut options = workload.options.clone();
     options.depends_on.clear();
+    // It must neither wait for a VPN nor take the service's address.
+    options.shared_network = None;
+    options.subnet_addresses.clear();
     options.containers.retain(|name, _| *name == container.name);
     for own in options.containers.values_mut() {
         own.image_health_check = None;
