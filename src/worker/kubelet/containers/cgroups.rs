@@ -9,9 +9,10 @@
 use crate::host::settings::{Reserved, SwapBehavior};
 use crate::host::usage::node;
 use crate::inventory::Pods;
-use crate::resources::eviction::is_critical;
 use crate::spec::pod_resources::{Amounts, pod_cgroup, pod_requests};
-use crate::spec::resources::{cgroup, class, container_resources, live_limits, shares};
+use crate::spec::resources::{
+    cgroup, class, container_resources, is_critical, live_limits, shares,
+};
 use crate::spec::{ConfigError, NodeInfo, compose, containers, memory};
 use coracle_runtime::MemoryPolicy;
 use coracle_runtime::cgroups::limits::{

@@ -9,6 +9,8 @@ use coracle_runtime::cgroups::limits::Limits;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use std::collections::BTreeMap;
 
+/// Priorities from here on are reserved for system pods (upstream's `SystemCriticalPriority`).
+const PRIORITY_CRITICAL_MIN: i32 = 2_000_000_000;
 /// Limits of cgroup v1's `cpu.shares`.
 const SHARES_MIN: i64 = 2;
 const SHARES_MAX: i64 = 262_144;
@@ -147,6 +149,24 @@ fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: i64) -> i3
             i32::try_from(adjusted.clamp(3, 999)).unwrap_or(999)
         }
     }
+}
+
+/// True for pods that are never evicted or swapped: static pods, mirror pods and system-critical priorities.
+pub fn is_critical(pod: &Pod) -> bool {
+    let annotated = |key: &str| {
+        pod.metadata
+            .annotations
+            .as_ref()
+            .and_then(|all| all.get(key))
+    };
+    let is_static = annotated("kubernetes.io/config.mirror").is_some()
+        || annotated("kubernetes.io/config.source").is_some_and(|source| source != "api");
+    let priority = pod
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.priority)
+        .unwrap_or(0);
+    is_static || priority >= PRIORITY_CRITICAL_MIN
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ mod storage;
 mod swap;
 
 pub use message::binary;
-pub use pressure::{Pressure, admit, is_critical};
+pub use pressure::{Pressure, admit};
 pub use run::{EvictionDeps, Manager};
 
 /// Upstream's reason in status, event and admission.

@@ -3,11 +3,9 @@
 use super::REASON;
 use crate::host::threshold::Signal;
 use crate::pod::state::PodFailure;
-use crate::spec::resources::qos_class;
+use crate::spec::resources::{is_critical, qos_class};
 use k8s_openapi::api::core::v1::{Pod, Toleration};
 
-/// Priorities from here on are reserved for system pods (upstream's `SystemCriticalPriority`).
-const PRIORITY_CRITICAL_MIN: i32 = 2_000_000_000;
 const MEMORY_TAINT: &str = "node.kubernetes.io/memory-pressure";
 
 /// The pressure conditions that are true.
@@ -47,24 +45,6 @@ impl Pressure {
         .map(|(_, name)| name)
         .collect()
     }
-}
-
-/// True for pods that are never evicted: static pods, mirror pods and system-critical priorities.
-pub fn is_critical(pod: &Pod) -> bool {
-    let annotated = |key: &str| {
-        pod.metadata
-            .annotations
-            .as_ref()
-            .and_then(|all| all.get(key))
-    };
-    let is_static = annotated("kubernetes.io/config.mirror").is_some()
-        || annotated("kubernetes.io/config.source").is_some_and(|source| source != "api");
-    let priority = pod
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.priority)
-        .unwrap_or(0);
-    is_static || priority >= PRIORITY_CRITICAL_MIN
 }
 
 /// Admits or rejects `pod` under `pressure`, as upstream's eviction manager does.
