@@ -110,7 +110,6 @@ fn containers_behave_as_under_docker() {
         ("stop_signal: '3'", "/container/lifecycle/stopSignal", json!("SIGQUIT")),
         ("init: true", "/options/hasInit", json!(true)),
         ("init: true, pid: host", "/options/hasInit", json!(null)),
-        ("\n  a: {image: x, network_mode: 'service:web', init: true}", "/podOptions/containers/a/hasInit", json!(true)),
         ("mem_limit: 8m, memswap_limit: 9m", "/options/swapBytes", json!(1 << 20)),
         ("mem_limit: 8m, memswap_limit: 8m", "/options/swapBytes", json!(0)),
         ("mem_limit: 8m, memswap_limit: -1", "/options/swapBytes", json!(-1)),
@@ -337,7 +336,7 @@ fn a_service_behind_a_vpn_changes_alone() {
         .unwrap()
     };
     let (before, after) = (
-        with("tty: true"),
+        with("init: true"),
         with("environment: {A: b}, pid: host, ipc: 'service:web'"),
     );
     let others = |translation: &Translation| {
@@ -348,6 +347,7 @@ fn a_service_behind_a_vpn_changes_alone() {
         objects
     };
     assert_eq!(others(&before), others(&after));
+    assert!(pod_options(&before, "app").containers["app"].has_init);
 
     let options = pod_options(&after, "app");
     assert_eq!(
