@@ -80,9 +80,10 @@ impl Network {
     /// elements with the same.
     pub(super) async fn apply_rules(&self) -> Result<(), NetworkError> {
         let (config, leases) = (self.config.clone(), self.leases.clone());
-        let mut chains = self.asked().chains(&config);
+        let asked = self.asked().chains(&config);
         nft::apply_newest(move || {
-            chains.extend(subnets::chains(&config, lock_leases(&leases).subnets()));
+            let mut chains = Vec::from(subnets::chains(&config, lock_leases(&leases).subnets()));
+            chains.extend(asked);
             let sets = format!("{}\n{}", masquerade::hairpin_sets(&config), host_port::MAPS);
             let elements = host_port::map_elements(&config, lock_leases(&leases).ports());
             nft::replace(&config.table, &sets, &chains) + &elements
