@@ -101,7 +101,7 @@ fn services_behind_a_vpn_change_singly() {
 fn a_fixed_address_holds_inside_its_project() {
     let resolver = (
         "resolver",
-        "ports: ['18353:80'], networks: {fixed: {ipv4_address: 172.28.0.53}}, command: httpd -vvf -p 172.28.0.53:80 -h /etc",
+        "ports: ['80'], networks: {fixed: {ipv4_address: 172.28.0.53}}, command: httpd -vvf -p 172.28.0.53:80 -h /etc",
     );
     let proxy = ("proxy", "networks: {fixed: {ipv4_address: 172.28.0.10}}");
     let services = [
@@ -129,7 +129,7 @@ fn a_fixed_address_holds_inside_its_project() {
     assert_eq!(output(&project, "exec proxy hostname -i"), "172.28.0.10");
     assert!(!project.run(&fetch("outside", "172.28.0.53")).ok);
 
-    let own_port = fetch("resolver", "resolver-ports:18353");
+    let own_port = fetch("resolver", "resolver-node-ports");
     await_output(&project, &own_port, |name| name == "resolver");
 
     project.run("up -d --force-recreate resolver").must();
