@@ -3,9 +3,10 @@
 use crate::common::fleet::Fleet;
 use crate::common::nat::{Nat, Uplink};
 use coracle_hub::channel::ChannelClient;
-use coracle_hub::report::{ApplicationState, Report, Verdict};
-use coracle_hub::rollout::{ReleaseId, ReleaseReport};
-use coracle_hub::{Agent, Key, LinkState, SiteSettings};
+use coracle_hub::{Agent, LinkState, SiteSettings};
+use coracle_hub_api::Key;
+use coracle_hub_api::report::{ApplicationState, Report, Verdict};
+use coracle_hub_api::rollout::{ReleaseId, ReleaseReport};
 use coracle_releases::hub::HubChannel;
 use std::time::Instant;
 use tokio::sync::watch;

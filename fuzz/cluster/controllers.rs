@@ -1,11 +1,12 @@
 //! All controllers over one cluster state.
 
 use super::server::{JSON, MERGE_PATCH, Server};
+use coracle_client::discovery::Resource;
 use coracle_client::informer::Event;
 use coracle_client::object_path;
 use coracle_controllers::action::{Action, Target};
 use coracle_controllers::cluster_state::heartbeats::LeaseRound;
-use coracle_controllers::cluster_state::ownership_graph::{Meta, Resource};
+use coracle_controllers::cluster_state::ownership_graph::Meta;
 use coracle_controllers::cluster_state::pod_usage::{Measured, PodUsage};
 use coracle_controllers::cluster_state::{Change, ClusterState, ObjectChange, key, streams};
 use coracle_controllers::runner::{NextPlan, Runner};

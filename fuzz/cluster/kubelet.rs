@@ -4,7 +4,6 @@
 #[path = "../../src/worker/kubelet/pod/tests/simulation.rs"]
 mod simulation;
 
-use coracle_image::ImageConfig;
 use coracle_kubelet::pod::health::{self, Health, ProbeResult, RunInfo};
 use coracle_kubelet::pod::state::PodState;
 use coracle_kubelet::pod::{decide, patch, resize, status};
@@ -12,11 +11,12 @@ use coracle_kubelet::spec::build::{self, ContainerInputs};
 use coracle_kubelet::spec::security::SecurityPolicy;
 use coracle_kubelet::spec::volumes::{self, VolumeSources};
 use coracle_kubelet::spec::{
-    NodeInfo, Sources, command, host_ports, hostname, pod_resources, resolv_conf, resources,
+    NodeInfo, Sources, command, containers, ephemeral, host_ports, hostname, pod_resources,
+    resolv_conf, resources,
 };
-use coracle_kubelet::spec::{containers, ephemeral};
 use coracle_object::json_fields::text;
 use coracle_object::pod::ContainerSpec;
+use coracle_oci::ImageConfig;
 use coracle_profile::Profile;
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod, PodStatus};
 use serde::de::DeserializeOwned;

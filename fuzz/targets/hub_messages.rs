@@ -3,8 +3,8 @@
 use coracle_hub::channel::messages::{Answer, Request};
 use coracle_hub::protocol::{Hello, HubAddress, SiteMessage, Standing, frames};
 use coracle_hub::proxy::DiscoveryCheck;
-use coracle_hub::report::Report;
 use coracle_hub::{OpenError, StreamKind, site_name};
+use coracle_hub_api::report::Report;
 use coracle_object::names::check_label;
 use futures::FutureExt;
 use serde::de::DeserializeOwned;

@@ -1,7 +1,8 @@
 //! Documents that a registry sends before the layers: manifests, indexes and configurations; and the node's
 //! `registries.yaml`.
 
-use coracle_image::{Keyring, Reference, formats};
+use coracle_image::{Keyring, formats};
+use coracle_oci::Reference;
 
 pub fn run(bytes: &[u8]) {
     let _ = formats::check_manifest(bytes);

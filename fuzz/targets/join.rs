@@ -1,6 +1,7 @@
 //! Input from nodes that are not members yet: join tokens and join requests.
 
-use coracle_mesh::join::{Token, decode_request};
+use coracle_mesh::join::decode_request;
+use coracle_records::join_token::text::Token;
 
 pub fn run(bytes: &[u8]) {
     if let Ok((request, _, _)) = decode_request(bytes) {

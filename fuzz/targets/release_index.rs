@@ -1,7 +1,7 @@
 //! A release channel's index, which a site parses before it has verified it, and the placeholders in objects.
 
-use coracle_releases::index::{Seen, verify};
-use coracle_releases::values::{Replacement, substitute};
+use coracle_channel::index::{Seen, verify};
+use coracle_channel::values::{Replacement, substitute};
 use serde_json::json;
 
 pub fn run(input: &[u8]) {

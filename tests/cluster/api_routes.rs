@@ -152,7 +152,7 @@ fn a_hub_answers_like_its_site() {
     let server = format!(
         "https://{}:6443{}",
         fleet.addresses[0],
-        coracle_hub::proxy::prefix("shop")
+        coracle_hub_api::site::prefix("shop")
     );
     check_table("hub", &server, &token);
 }

@@ -1,8 +1,7 @@
 //! Unauthorized peers: forged certificates, replayed joins, garbage and floods on the UDP port. They are refused and
 //! logged at most once per source and minute; members and joining nodes are not disturbed.
 
-use crate::common::seen;
-use crate::common::{TestNode, eventually, run};
+use crate::common::{TestNode, eventually, run, seen};
 use crate::lab::Lab;
 use crate::stranger::{self, JOIN, MESH};
 use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject};
@@ -98,7 +97,8 @@ fn forged_certificates_are_refused() {
     let mut lab = lab;
     let token = lab.token(&[]);
     let (_, secret) = token.split_once("::").unwrap();
-    let other = coracle_mesh::join::Token::generate(authority.fingerprint().unwrap());
+    let other =
+        coracle_records::join_token::text::Token::generate(authority.fingerprint().unwrap());
     let other = other.unwrap().to_string();
     let (fingerprint, _) = other.split_once("::").unwrap();
     let joining = lab.add_node();

@@ -3,7 +3,8 @@
 use crate::archives::{Form, Layer, Oci, arch};
 use crate::fake_registry::{Authentication, FakeRegistry};
 use crate::store::Store;
-use coracle_image::{Credentials, ImageError, Keyring};
+use coracle_image::{Credentials, Keyring};
+use coracle_oci::ImageError;
 use std::sync::atomic::Ordering;
 
 async fn fake(guard: Authentication) -> FakeRegistry {

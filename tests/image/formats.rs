@@ -3,7 +3,8 @@
 use crate::archives::{Form, Layer, Oci, arch, compressed, one_layer};
 use crate::fake_registry::{Authentication, FakeRegistry};
 use crate::store::Store;
-use coracle_image::{ImageError, LayerScrub, formats};
+use coracle_image::{LayerScrub, formats};
+use coracle_oci::ImageError;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
 #[tokio::test(flavor = "multi_thread")]

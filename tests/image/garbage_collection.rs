@@ -3,8 +3,9 @@
 use crate::archives::{Form, Layer, Oci, arch, one_layer};
 use crate::fake_registry::{Authentication, FakeRegistry};
 use crate::store::Store;
+use coracle_image::ImageUsage;
 use coracle_image::archive_folders::ImageArchives;
-use coracle_image::{ImageError, ImageUsage};
+use coracle_oci::ImageError;
 
 fn stock(store: &Store, name: &str, in_use: bool, now_ms: i64) -> ImageUsage {
     let id = store.images.find(name).unwrap().unwrap().id;

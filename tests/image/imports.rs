@@ -2,8 +2,8 @@
 
 use crate::archives::{Form, Layer, Oci, arch, busybox_layers, compressed, one_layer};
 use crate::store::{EXECUTABLE, Mounted, ProgressRecorder, Store, attribute, names};
-use coracle_image::ImageError;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use coracle_oci::ImageError;
+use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
 #[test]

@@ -4,7 +4,8 @@ use crate::archives::{Form, Layer, Oci, arch, busybox_layers, compressed, digest
 use crate::fake_registry::{Authentication, FakeRegistry};
 use crate::registry::{PASSWORD, Registry};
 use crate::store::{Mounted, ProgressRecorder, Store, names};
-use coracle_image::{Credentials, Image, ImageError, Keyring};
+use coracle_image::{Credentials, Keyring};
+use coracle_oci::{Image, ImageError};
 
 /// False if a program is missing, with a message. Also installs the process's TLS provider.
 fn provider() {

@@ -2,7 +2,7 @@
 
 use crate::archives::{Form, Layer, Oci, arch};
 use crate::store::{Mounted, Store, attribute, names};
-use coracle_image::Image;
+use coracle_oci::Image;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 

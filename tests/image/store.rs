@@ -1,6 +1,7 @@
 //! An image store in a temporary directory, and overlay mounts of its images.
 
-use coracle_image::{ConfigFiles, Image, ImageError, Images, Keyring, Progress, RootFs};
+use coracle_image::{ConfigFiles, Images, Keyring, RootFs};
+use coracle_oci::{Image, ImageError, Progress};
 use coracle_profile::ImageProfile;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use std::ffi::OsString;

@@ -3,7 +3,7 @@
 use crate::archives::{Form, Layer, Oci, arch};
 use crate::fake_registry::{Authentication, FakeRegistry};
 use crate::store::Store;
-use coracle_image::ImageError;
+use coracle_oci::ImageError;
 use std::sync::atomic::Ordering;
 
 /// Incompressible data, so that byte ranges of the blob are predictable.

@@ -2,7 +2,7 @@
 
 use crate::archives::{Form, Layer, Oci, arch, digest};
 use crate::store::{Store, attribute, names};
-use coracle_image::ImageError;
+use coracle_oci::ImageError;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 

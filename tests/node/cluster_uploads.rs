@@ -5,9 +5,10 @@ use crate::common::{TestNode, coracle, eventually_after, files_below, run, seen,
 use coracle_client::Client;
 use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::{self, Sources};
-use coracle_cluster_backup::{ImageOutcome, Repository, restore_images};
+use coracle_cluster_backup::{download_snapshot, restore_config_files};
 use coracle_records::backup_settings::Settings;
 use coracle_records::cluster_backup::{Access, Key, NAME, NAMESPACE, Order, Report};
+use coracle_repository::{ImageOutcome, Repository, restore_images};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs;
@@ -92,11 +93,10 @@ fn a_new_board_gets_objects_files_and_images_and_the_original_stops() {
     runtime.block_on(async {
         let repository = Repository::open(&access).await.expect("the repository");
         let newest = repository.snapshots().last().expect("a snapshot");
-        repository
-            .download(newest, &at("snapshot"))
+        download_snapshot(&repository, newest, &at("snapshot"))
             .await
             .expect("a download");
-        let files = repository.restore_config_files(newest, &at("etc")).await;
+        let files = restore_config_files(&repository, newest, &at("etc")).await;
         assert_eq!(
             files.expect("files").written,
             [at("etc/manifests/chart.yaml")]

@@ -1,7 +1,8 @@
 //! The command line as a whole.
 
 use super::*;
-use clap::CommandFactory;
+use clap::{Command, CommandFactory};
+use coracle_verbs::help;
 
 #[test]
 fn the_command_line_is_consistent() {
@@ -166,5 +167,110 @@ fn command_lines_of_kubectl_users_are_understood() {
         "coracle",
     ] {
         assert!(Cli::try_parse_from(line.split(' ')).is_err(), "{line}");
+    }
+}
+
+#[test]
+fn each_verb_is_in_one_group() {
+    let command = Cli::command();
+    let shown = command.get_subcommands().filter(|verb| !verb.is_hide_set());
+    let mut verbs: Vec<&str> = shown.map(Command::get_name).collect();
+    let mut grouped: Vec<&str> = help::GROUPS
+        .iter()
+        .flat_map(|(_, names)| names.split(' '))
+        .collect();
+
+    verbs.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(grouped, verbs);
+}
+
+#[test]
+fn the_help_keeps_the_options_and_their_headings() {
+    let options = |mut command: Command| {
+        let help = command.render_help().to_string();
+        help.split_once("\nOptions:\n").unwrap().1.to_owned()
+    };
+    assert_eq!(
+        options(help::arrange(Cli::command())),
+        options(Cli::command())
+    );
+}
+
+#[test]
+fn examples_are_valid_command_lines() {
+    for example in help::EXAMPLES {
+        let parsed = Cli::try_parse_from(help::arguments(example));
+        assert!(parsed.is_ok(), "{example}: {:?}", parsed.err());
+    }
+}
+
+#[test]
+fn a_flag_without_effect_is_refused() {
+    for (line, refused) in [
+        ("--context shop reset --yes", Some("--context")),
+        ("upgrade --cluster --kubeconfig a", Some("--kubeconfig")),
+        ("snapshot ls --as-group a", Some("--as-group")),
+        ("net --as a", Some("--as ")),
+        ("kubeconfig -n family", Some("--namespace")),
+        ("-n family token create", Some("--namespace")),
+        ("snapshot save -n shop", Some("--namespace")),
+        ("volume discard a -n shop", None),
+        ("console devices -n shop", Some("--namespace")),
+        ("console -n shop", None),
+        ("snapshot save --kubeconfig a", None),
+        ("volume list -n shop", None),
+        ("get nodes -n shop --as a", None),
+        ("reset --yes --data-dir a", None),
+    ] {
+        let words = ["coracle"].into_iter().chain(line.split(' '));
+        let matches = Cli::command().try_get_matches_from(words).unwrap();
+
+        let message = global_flags::check(&matches)
+            .err()
+            .map(|error| error.to_string());
+        assert_eq!(message.is_some(), refused.is_some(), "{line}");
+        assert!(
+            message
+                .unwrap_or_default()
+                .contains(refused.unwrap_or_default()),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn switches_lose_their_values() {
+    for (line, expected) in [
+        (
+            "coracle delete pod a --ignore-not-found=true --force=False",
+            "coracle delete pod a --ignore-not-found",
+        ),
+        (
+            "coracle -n get rollout undo deploy/a --show-managed-fields=true",
+            "coracle -n get rollout undo deploy/a --show-managed-fields",
+        ),
+        (
+            "coracle logs -fn logs web --all-containers=true",
+            "coracle logs -fn logs web --all-containers",
+        ),
+        // These have values of their own.
+        (
+            "coracle delete pod a --wait=false --cascade=true",
+            "coracle delete pod a --wait=false --cascade=true",
+        ),
+        (
+            "coracle run a --image=b --env --quiet=true -- sh --quiet=true",
+            "coracle run a --image=b --env --quiet=true -- sh --quiet=true",
+        ),
+        (
+            "coracle get pods --boat=true",
+            "coracle get pods --boat=true",
+        ),
+    ] {
+        let line = line.split(' ').map(OsString::from).collect();
+        let expanded = switches::expand(line, Cli::command);
+        let expected: Vec<OsString> = expected.split(' ').map(OsString::from).collect();
+        assert_eq!(expanded, expected);
     }
 }

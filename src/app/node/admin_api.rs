@@ -10,15 +10,16 @@ use axum::body::Body;
 use bytes::Bytes;
 use coracle_api::AdminApi;
 use coracle_api::status::{ApiError, json_response};
+use coracle_channel::evidence::{EVIDENCE_PATH, Evidence};
 use coracle_diagnosis::cluster::Checks;
 use coracle_diagnosis::health::{Health, PROBING};
 use coracle_diagnosis::user_status::UserStatus;
 use coracle_exposition::TextEncoder;
-use coracle_hub::channel::api::CHANNEL;
 use coracle_hub::overview::{self, Overview};
+use coracle_hub_api::publishing::CHANNEL;
 use coracle_mesh::PeerId;
 use coracle_raft::{EncryptionAtRest, Raft};
-use coracle_releases::site::{EVIDENCE_PATH, Evidence};
+use coracle_releases::site::load_evidence;
 use coracle_snapshots::{ABORT_MARKER_PARAMETER, LOCK_HEADER, SnapshotKey, Source, abort_marker};
 use coracle_store::engine::EngineError;
 use futures::StreamExt;
@@ -191,12 +192,14 @@ impl AdminApi for ServerAdminApi {
                         ..PROBING
                     })
                     .await)),
-                overview::PATH if method == Method::GET => match overview.live_state().await {
-                    Ok(live) => answer(Ok(live)),
-                    Err(error) => ApiError::unavailable(error.to_string()).into_response(),
-                },
+                coracle_hub_api::overview::PATH if method == Method::GET => {
+                    match overview.live_state().await {
+                        Ok(live) => answer(Ok(live)),
+                        Err(error) => ApiError::unavailable(error.to_string()).into_response(),
+                    }
+                }
                 EVIDENCE_PATH if method == Method::GET => {
-                    match Evidence::load(&report.client).await {
+                    match load_evidence(&report.client).await {
                         Ok(evidence) => answer(Ok(evidence)),
                         Err(error) => ApiError::unavailable(error.to_string()).into_response(),
                     }

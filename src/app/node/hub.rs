@@ -77,7 +77,7 @@ impl Node {
             let health = health.clone();
             let reports = reports.clone();
             async move {
-                let publishing = coracle_hub::report::publish(&health, &reports);
+                let publishing = coracle_hub::reporter::publish(&health, &reports);
                 term.run_until_cancelled(publishing).await;
             }
         });

@@ -5,7 +5,7 @@ use coracle_api::server::sites::HUB_USER;
 use coracle_client::Client;
 use coracle_hub::Hub;
 use coracle_hub::channel::ChannelServer;
-use coracle_hub::rollout::{self, RolloutProblems};
+use coracle_hub::rollout_controller::{self, RolloutProblems};
 use coracle_releases::site::Site;
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ impl Node {
             let hub = hub.clone();
             let client = client.clone();
             async move {
-                term.run_until_cancelled(Box::pin(rollout::run(&hub, &client)))
+                term.run_until_cancelled(Box::pin(rollout_controller::run(&hub, &client)))
                     .await;
             }
         });

@@ -198,7 +198,7 @@ impl Node {
             rewrite_secret: role.rewrite_secret,
             node_metrics: crate::transport::metrics::encode,
             is_supported_binary: |binary| {
-                let version = coracle_upgrade::Version::read(binary)?;
+                let version = coracle_binary::Version::read(binary)?;
                 let version = version.map(|version| version.to_string());
                 Ok(coracle_records::skew::check(&version.unwrap_or_default()).is_ok())
             },

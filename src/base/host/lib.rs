@@ -1,9 +1,11 @@
 //! Utilities for the host: files, mounts and memory, and the delays between attempts to use them.
 
 pub mod back_off;
+pub mod deep_walk;
 mod directory_lock;
 mod directory_watch;
 pub mod disks;
+pub mod exchange;
 pub mod folder_watch;
 mod io_priority;
 mod memory;

@@ -3,6 +3,8 @@
 //! Few small boards have AES instructions, and without them ChaCha20 is several times as fast. So a connection uses
 //! ChaCha20 if either end lacks them: such a client lists it first, and such a server ignores the client's order.
 
+pub mod certificate;
+
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;
 use rustls::{CipherSuite, ServerConfig};

@@ -27,7 +27,6 @@ pub use automatic::{before_restore, before_upgrade};
 pub use cluster_files::fingerprint;
 pub use error::BackupError;
 pub use files::{AtomicFile, Destination, SnapshotEntry, directory, list};
-pub use mount_points::MountPoints;
 pub use restore::{
     Amendments, REPLACED_PREFIX, RESTORE_DIRECTORY, REVISION_BUMP, RestoreResult, inspect, restore,
     resume_restore, verify, verify_stream,

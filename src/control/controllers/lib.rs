@@ -25,7 +25,6 @@ mod creation_budget;
 pub mod cron_job;
 mod daemon_set;
 mod deployment;
-pub mod discovery;
 mod disruption;
 mod endpoints;
 mod execute;

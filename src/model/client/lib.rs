@@ -6,7 +6,9 @@
 pub mod batch;
 pub mod cache;
 mod cached_reads;
+pub mod claim_conditions;
 pub mod codecs;
+pub mod discovery;
 pub mod https;
 pub mod informer;
 pub mod kubeconfig;

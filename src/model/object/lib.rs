@@ -20,6 +20,7 @@ pub mod ip_family;
 pub mod json_fields;
 pub mod json_path;
 pub mod json_text;
+pub mod local_volume;
 pub mod names;
 pub mod network_policy;
 pub mod node_selector;

@@ -1,6 +1,6 @@
 //! Names, annotations and finalizers of persistent volumes.
 
-use crate::json_fields::{Fields, text};
+use crate::json_fields::{Fields, list, text};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
@@ -116,4 +116,26 @@ pub fn requested_bytes(claim: &PersistentVolumeClaim) -> i64 {
 
 pub fn bytes_of(size: &k8s_openapi::apimachinery::pkg::api::resource::Quantity) -> i64 {
     crate::quantity::Quantity::parse(&size.0).map_or(0, crate::quantity::Quantity::value)
+}
+
+/// The claims of the workload's pod that has this claim, or `None` if no pod has it.
+pub fn claims_of_pod(workload: &Value, claim: &str) -> Option<Vec<String>> {
+    let prefixes: Vec<String> = list(workload, "/spec/volumeClaimTemplates")
+        .iter()
+        .map(|template| text(template, "/metadata/name"))
+        .map(|template| format!("{template}-{}-", text(workload, "/metadata/name")))
+        .collect();
+    let ordinal = prefixes
+        .iter()
+        .find_map(|prefix| claim.strip_prefix(prefix)?.parse::<u32>().ok());
+
+    let named = list(workload, "/spec/template/spec/volumes")
+        .iter()
+        .map(|volume| text(volume, "/persistentVolumeClaim/claimName").to_owned())
+        .filter(|name| !name.is_empty());
+    let from_templates = prefixes
+        .iter()
+        .map(|prefix| format!("{prefix}{}", ordinal.unwrap_or_default()));
+    let claims: Vec<String> = named.chain(from_templates).collect();
+    claims.iter().any(|name| name == claim).then_some(claims)
 }

@@ -2,6 +2,7 @@
 
 use crate::annotations::RUNS_INGRESS;
 use k8s_openapi::api::core::v1::Node;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -106,6 +107,16 @@ pub fn parse(annotation: &str) -> BTreeSet<Port<'_>> {
         Some((protocol, number.parse().ok()?))
     });
     ports.collect()
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostListener {
+    /// In lower case.
+    pub protocol: String,
+    pub address: SocketAddr,
+    /// The port is one of Coracle's. Only [`read_with_owners`] sets this.
+    #[serde(default)]
+    pub is_own: bool,
 }
 
 #[cfg(test)]

@@ -31,3 +31,6 @@ pub struct HostAnswer {
     pub output: String,
     pub errors: String,
 }
+
+/// The node keeps the answer in memory.
+pub const LOG_LINES_MAX: u32 = 10_000;

@@ -25,3 +25,12 @@ pub fn is_ready(node: &Node) -> bool {
         .flatten()
         .any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
+
+/// The Service in `kube-system` that has the address of `--api-address`.
+pub const API_SERVICE: &str = "coracle-api";
+
+/// The node's ID, which is the key by which other nodes reach it.
+/// - On: Node
+/// - Set by: That node
+/// - Section: Names that Coracle sets
+pub const KEY_ANNOTATION: &str = "coracle.dev/key";

@@ -16,29 +16,27 @@ mod migration;
 mod outbox;
 mod pacing;
 mod sender;
-mod settings;
 mod site_groups;
-pub mod stored_silences;
 #[cfg(test)]
 mod tests;
 mod webhook;
 
+use coracle_alert_settings::{NAMESPACE, SECRET, Settings};
+use coracle_diagnosis::health::PROBING;
 pub use delivery::send_test;
-pub use settings::{Format, NAMESPACE, SECRET, Settings, host_of};
 
 use alarm::Alarm;
 use coracle_client::Client;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_diagnosis::cluster::Checks;
 use coracle_diagnosis::cluster::sites::is_fleet_code;
-use coracle_diagnosis::health::{Health, PROBING};
+use coracle_diagnosis::health::Health;
 use coracle_diagnosis::problem::Code;
 use coracle_host::ticks;
 use coracle_mesh::Mesh;
 use coracle_mesh::rpc::Router;
-use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
-use coracle_node_health::storage;
+use coracle_node_health::{HostCode, storage};
 use coracle_raft::{MembershipControl, Raft, Writer};
 use coracle_records::generation::ServingMode;
 use coracle_store::Store;

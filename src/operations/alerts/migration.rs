@@ -3,11 +3,6 @@
 use super::alert::Alert;
 use super::ledger::{Ledger, Notification, State};
 
-/// For settings of 0.3.0, which stored no such field, and sent these messages.
-pub fn reports_each_end() -> bool {
-    true
-}
-
 /// 0.1.0 gave Alertmanager one alert without labels for a whole alarm. That alert ends like one whose problem is gone,
 /// and problems that last get alerts of their own.
 pub fn adopt_alarm(ledger: &mut Ledger) {

@@ -4,7 +4,7 @@
 
 use super::confirmation::{self, Confirmation, Receiver, Unconfirmed};
 use super::formats::Post;
-use super::settings::{Format, Settings, host_of};
+use coracle_alert_settings::{Format, Settings, host_of};
 use coracle_client::outside::{
     self, Client, Options, OutsideError, Redirects, Response, Trust, Url,
 };

@@ -3,13 +3,13 @@
 use crate::helper_pod::{MOUNT_PATH, pod_spec};
 use crate::project::{Project, if_allowed, label, name_of};
 use anyhow::{Context, ensure};
+use coracle_client::discovery::discover;
 use coracle_client::object_path;
 use coracle_compose::names::relative_source;
-use coracle_controllers::discovery::discover;
 use coracle_diagnosis::gather::{fetch, items};
-use coracle_kubelet::compose_claim::down::{DELETE_VOLUMES, ONLY_BESIDE_DATA, Remainder};
 use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_orders::progress::Progress;
+use coracle_records::claim_helper::down::{DELETE_VOLUMES, ONLY_BESIDE_DATA, Remainder};
 use coracle_records::compose::{self, DELETION_APP};
 use coracle_restores::objects::{CLAIM, JOB, NAMESPACE, NODE, POD, POLL, VOLUME, is_terminating};
 use serde::{Deserialize, Serialize};

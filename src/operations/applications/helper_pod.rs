@@ -1,7 +1,6 @@
 //! The pod in which steps of the volume helper run on a claim. It has the built-in image.
 
-use coracle_kubelet::HELPER_VERB;
-use coracle_upgrade::cluster::BUILT_IN_IMAGE;
+use coracle_records::claim_helper::{BUILT_IN_IMAGE, HELPER_VERB};
 use serde_json::{Value, json};
 
 pub const CONTAINER: &str = "transfer";

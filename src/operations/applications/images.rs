@@ -3,9 +3,9 @@
 use crate::node_images;
 use crate::project::{Project, claim_nodes};
 use anyhow::{Context as _, ensure};
-use coracle_image::{Image, Reference};
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
+use coracle_oci::{Image, Reference};
 use coracle_records::compose::{RUNS_COMPOSE, SERVICE};
 use coracle_records::compose_state::{PinnedImage, ProjectRecord, RECORD, can_move};
 use coracle_restores::objects::{NAMESPACE, NODE, Objects, POD, annotation, is_terminating};
@@ -204,7 +204,7 @@ mod tests {
             digests: vec!["db@sha256:2".to_owned(), "db@sha256:3".to_owned()],
             layers: Vec::new(),
             size_bytes: 0,
-            config: coracle_image::ImageConfig::default(),
+            config: coracle_oci::ImageConfig::default(),
         };
         for (requested, started, expected) in [
             ("db", "", false),

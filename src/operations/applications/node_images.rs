@@ -2,8 +2,8 @@
 
 use axum::body::Body;
 use coracle_client::{Client, ClientError, Lines, encode_segment};
-use coracle_image::{Image, Progress};
 use coracle_object::json_fields::text;
+use coracle_oci::{Image, Progress};
 use http::{Method, header};
 use serde_json::Value;
 

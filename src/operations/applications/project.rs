@@ -2,15 +2,15 @@
 
 use crate::workload::Workload;
 use anyhow::{Context, bail, ensure};
+use coracle_backup_jobs::schedule::nodes_with_data;
 use coracle_client::{Client, ClientError};
-use coracle_controllers::backups::nodes_with_data;
-use coracle_controllers::replacement::STOPPED_FOR;
 use coracle_manifests::manifest::RELEASE;
 use coracle_manifests::objects::ORIGIN;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_records::compose::{CLAIM, PROJECT};
 use coracle_records::compose_control::ONE_OFF;
 use coracle_records::compose_state::{ProjectRecord, RECORD};
+use coracle_records::replacement::STOPPED_FOR;
 use coracle_restores::objects::{
     self, DEPLOYMENT, Kind, NAMESPACE, Objects, POD, SECRET, VOLUME, annotation, is_terminating,
 };

@@ -1,7 +1,7 @@
 //! Asks for the copy of a claim's files into a replicated volume.
 
 use crate::claim::Claim;
-use coracle_controllers::backups::{claim_volume, container, job_spec};
+use coracle_backup_jobs::jobs::{claim_volume, container, job_spec};
 use coracle_object::json_fields::FieldsMut;
 use coracle_orders::volume::Replicate;
 use coracle_records::replacement::{NEW_VOLUME_FOR, temporary_name};

@@ -2,9 +2,8 @@
 
 use crate::claim::Claim;
 use anyhow::Context;
-use coracle_controllers::replacement::STOPPED_FOR;
 use coracle_object::json_fields::{Fields, text};
-use coracle_records::replacement::{Operation, Phase, Request};
+use coracle_records::replacement::{Operation, Phase, Request, STOPPED_FOR};
 use coracle_restores::objects::{DEPLOYMENT, Objects, POD, POLL, STATEFUL_SET};
 use coracle_restores::operations::{Operations, Snapshot};
 use serde_json::json;

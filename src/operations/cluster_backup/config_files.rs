@@ -1,9 +1,8 @@
 //! Packs a server's configuration files for a snapshot, and writes them on a new board.
 
-use crate::chain::Snapshot;
-use crate::error::blocking;
-use crate::{Error, Repository};
 use coracle_host::if_found;
+use coracle_repository::error::blocking;
+use coracle_repository::{Error, Repository, Snapshot};
 use coracle_store::key_encryption_key::KeyEncryptionKey;
 use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
@@ -328,37 +327,35 @@ impl<R: Read> Read for Content<'_, R> {
     }
 }
 
-impl Repository {
-    /// Writes the snapshot's configuration files into `directory`, and replaces none.
-    pub async fn restore_config_files(
-        &self,
-        snapshot: &Snapshot,
-        directory: &Path,
-    ) -> Result<RestoredFiles, Error> {
-        // A damaged archive must not leave a part of the manifests, whose rest would count as removed.
-        let chunks = &snapshot.config_files.chunks;
-        for chunk in chunks {
-            self.files.read_chunk(chunk.id).await?;
-        }
-
-        let (reader, mut writer) = tokio::io::duplex(PIPE_BYTES);
-        let downloading = async move {
-            for chunk in chunks {
-                let content = self.files.read_chunk(chunk.id).await?;
-                if writer.write_all(&content).await.is_err() {
-                    // The reader has ended, and has the result.
-                    break;
-                }
-            }
-            Ok::<(), Error>(())
-        };
-        let (reader, path) = (SyncIoBridge::new(reader), directory.to_owned());
-        let unpacking =
-            blocking(move || unpack(reader, &path).map_err(|cause| Error::File { path, cause }));
-
-        let (downloaded, restored) = tokio::join!(downloading, unpacking);
-        downloaded.and(restored)
+/// Writes the snapshot's configuration files into `directory`, and replaces none.
+pub async fn restore_config_files(
+    repository: &Repository,
+    snapshot: &Snapshot,
+    directory: &Path,
+) -> Result<RestoredFiles, Error> {
+    // A damaged archive must not leave a part of the manifests, whose rest would count as removed.
+    let chunks = &snapshot.config_files.chunks;
+    for chunk in chunks {
+        repository.files.read_chunk(chunk.id).await?;
     }
+
+    let (reader, mut writer) = tokio::io::duplex(PIPE_BYTES);
+    let downloading = async move {
+        for chunk in chunks {
+            let content = repository.files.read_chunk(chunk.id).await?;
+            if writer.write_all(&content).await.is_err() {
+                // The reader has ended, and has the result.
+                break;
+            }
+        }
+        Ok::<(), Error>(())
+    };
+    let (reader, path) = (SyncIoBridge::new(reader), directory.to_owned());
+    let unpacking =
+        blocking(move || unpack(reader, &path).map_err(|cause| Error::File { path, cause }));
+
+    let (downloaded, restored) = tokio::join!(downloading, unpacking);
+    downloaded.and(restored)
 }
 
 /// Holds one file at a time in memory.

@@ -1,10 +1,10 @@
 //! Uploads the cluster's objects and keys, and downloads them as a snapshot file.
 
-use crate::backend::{Backend, Directory, Folder};
-use crate::chain::{Blob, Snapshot};
-use crate::error::blocking;
-use crate::files::Files;
-use crate::{Error, Repository};
+use coracle_repository::backend::{Backend, Directory, Folder};
+use coracle_repository::chain::Blob;
+use coracle_repository::error::blocking;
+use coracle_repository::files::Files;
+use coracle_repository::{Error, Repository, Snapshot};
 use coracle_snapshots::{AtomicFile, BackupError, Destination, SnapshotHeader, Source};
 use coracle_store::StdDisk;
 use coracle_store::disk::Disk;
@@ -17,99 +17,106 @@ const SPOOL_TRIES: usize = 3;
 /// The assumed size of a first snapshot, compressed.
 const FIRST_SNAPSHOT_BYTES: u64 = 32 << 20;
 
-impl Repository {
-    /// Writes a new file that `coracle_snapshots::restore` reads, and verifies it. It is not encrypted, and only its owner can
-    /// read it.
-    pub async fn download(
-        &self,
-        snapshot: &Snapshot,
-        path: &Path,
-    ) -> Result<SnapshotHeader, Error> {
-        let destination = Destination::File(path.to_owned());
-        let mut file = blocking(move || Ok(AtomicFile::create(&destination)?)).await?;
+fn of_store(error: BackupError) -> Error {
+    Error::Snapshot(error.into())
+}
 
-        for chunk in &snapshot.state.chunks {
-            let content = self.files.read_chunk(chunk.id).await?;
-            file = blocking(move || match (&mut file).write_all(&content) {
-                Ok(()) => Ok(file),
-                Err(cause) => Err(Error::File {
-                    path: file.path().to_owned(),
-                    cause,
-                }),
-            })
-            .await?;
-        }
+/// Writes a new file that `coracle_snapshots::restore` reads, and verifies it. It is not encrypted, and only its owner can
+/// read it.
+pub async fn download_snapshot(
+    repository: &Repository,
+    snapshot: &Snapshot,
+    path: &Path,
+) -> Result<SnapshotHeader, Error> {
+    let destination = Destination::File(path.to_owned());
+    let mut file = blocking(move || AtomicFile::create(&destination).map_err(of_store)).await?;
 
-        blocking(move || {
-            let path = file.commit()?;
-            let verified = coracle_snapshots::verify(&path, None);
-            let (header, _) = verified.inspect_err(|_| drop(std::fs::remove_file(&path)))?;
-            Ok(header)
+    for chunk in &snapshot.state.chunks {
+        let content = repository.files.read_chunk(chunk.id).await?;
+        file = blocking(move || match (&mut file).write_all(&content) {
+            Ok(()) => Ok(file),
+            Err(cause) => Err(Error::File {
+                path: file.path().to_owned(),
+                cause,
+            }),
         })
-        .await
+        .await?;
     }
 
-    /// Streams a snapshot into chunks. The store's history may end before a slow upload does. Then the sealed chunks go to
-    /// the data directory first.
-    pub(crate) async fn upload_state(
-        &self,
-        source: &Source,
-        data_dir: &Path,
-    ) -> Result<(Blob, SnapshotHeader), Error> {
-        let mut result = write_state(&self.files, source).await;
-        for _ in 0..SPOOL_TRIES {
-            let Err(Error::Snapshot(BackupError::Store(why))) = &result else {
-                break;
-            };
-            tracing::info!("taking the snapshot again, through the data directory: {why}");
-            result = self.upload_through_spool(source, data_dir).await;
-            remove_spool(data_dir.to_owned()).await?;
-        }
-        result
-    }
+    blocking(move || {
+        let path = file.commit().map_err(of_store)?;
+        let verified = coracle_snapshots::verify(&path, None);
+        let (header, _) = verified
+            .inspect_err(|_| drop(std::fs::remove_file(&path)))
+            .map_err(of_store)?;
+        Ok(header)
+    })
+    .await
+}
 
-    async fn upload_through_spool(
-        &self,
-        source: &Source,
-        data_dir: &Path,
-    ) -> Result<(Blob, SnapshotHeader), Error> {
-        let expected = self
-            .snapshots
-            .last()
-            .map_or(FIRST_SNAPSHOT_BYTES, Snapshot::bytes);
-        let free = StdDisk
-            .free_bytes(data_dir)
-            .map_err(Error::file(data_dir))?;
-        if free < coracle_raft::FREE_BYTES_MIN + 2 * expected {
-            return Err(Error::NoSpoolSpace);
-        }
-
-        let spool = Files {
-            backend: Backend::Directory(Directory::in_data_dir(data_dir, SPOOL)).into(),
-            sealer: self.files.sealer.clone(),
+/// Streams a snapshot into chunks. The store's history may end before a slow upload does. Then the sealed chunks go to
+/// the data directory first.
+pub async fn upload_state(
+    repository: &Repository,
+    source: &Source,
+    data_dir: &Path,
+) -> Result<(Blob, SnapshotHeader), Error> {
+    let mut result = write_state(&repository.files, source).await;
+    for _ in 0..SPOOL_TRIES {
+        let Err(Error::Snapshot(cause)) = &result else {
+            break;
         };
-        let (blob, header) = write_state(&spool, source)
-            .await
-            .map_err(|error| match error {
-                Error::Full(_) => Error::NoSpoolSpace,
-                other => other,
-            })?;
-
-        for chunk in &blob.chunks {
-            let file = spool.backend.get(Folder::Chunks, chunk.id).await?;
-            let file = file.ok_or_else(|| Error::source_of("its temporary copy is gone"))?;
-            let backend = &self.files.backend;
-            backend.put(Folder::Chunks, chunk.id, file.into()).await?;
-        }
-        Ok((blob, header))
+        let Some(BackupError::Store(why)) = cause.downcast_ref() else {
+            break;
+        };
+        tracing::info!("taking the snapshot again, through the data directory: {why}");
+        result = upload_through_spool(repository, source, data_dir).await;
+        remove_spool(data_dir.to_owned()).await?;
     }
+    result
+}
+
+async fn upload_through_spool(
+    repository: &Repository,
+    source: &Source,
+    data_dir: &Path,
+) -> Result<(Blob, SnapshotHeader), Error> {
+    let expected = repository
+        .snapshots
+        .last()
+        .map_or(FIRST_SNAPSHOT_BYTES, Snapshot::bytes);
+    let free = StdDisk
+        .free_bytes(data_dir)
+        .map_err(Error::file(data_dir))?;
+    if free < coracle_raft::FREE_BYTES_MIN + 2 * expected {
+        return Err(Error::NoSpoolSpace);
+    }
+
+    let spool = Files {
+        backend: Backend::Directory(Directory::in_data_dir(data_dir, SPOOL)).into(),
+        sealer: repository.files.sealer.clone(),
+    };
+    let (blob, header) = write_state(&spool, source)
+        .await
+        .map_err(|error| match error {
+            Error::Full(_) => Error::NoSpoolSpace,
+            other => other,
+        })?;
+
+    for chunk in &blob.chunks {
+        let file = spool.backend.get(Folder::Chunks, chunk.id).await?;
+        let file = file.ok_or_else(|| Error::source_of("its temporary copy is gone"))?;
+        let backend = &repository.files.backend;
+        backend.put(Folder::Chunks, chunk.id, file.into()).await?;
+    }
+    Ok((blob, header))
 }
 
 /// The repository's key replaces that of `--secrets-key`, which a new board does not have.
 async fn write_state(files: &Files, source: &Source) -> Result<(Blob, SnapshotHeader), Error> {
     let (source, now) = (source.clone(), coracle_object::clock::now());
     files
-        .write_blob_from(move |out| Ok(source.write(out, now, None)?))
+        .write_blob_from(move |out| source.write(out, now, None).map_err(of_store))
         .await
 }
 

@@ -1,12 +1,13 @@
 //! The format and its rules, with a directory as the repository.
 
-use crate::backend::{FileId, Folder};
-use crate::chain::{Blob, Chunk, Marker, Retention, Standing, StoredImage};
-use crate::files::CHUNK_BYTES;
-use crate::sealing::Sealer;
-use crate::{ConfigPaths, Error, Identity, Repository, Snapshot};
+use crate::ConfigPaths;
 use coracle_backups::retention::Policy;
 use coracle_records::cluster_backup::{Access, Key};
+use coracle_repository::backend::Folder;
+use coracle_repository::chain::{Blob, Chunk, Marker, Retention, Standing, StoredImage};
+use coracle_repository::files::CHUNK_BYTES;
+use coracle_repository::sealing::Sealer;
+use coracle_repository::{Error, FileId, Identity, Repository, Snapshot};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -254,8 +255,7 @@ async fn configuration_files_come_back_and_replace_nothing() {
         config_files,
         ..Snapshot::default()
     };
-    let restored = repository
-        .restore_config_files(&snapshot, &at("new"))
+    let restored = crate::restore_config_files(&repository, &snapshot, &at("new"))
         .await
         .unwrap();
     assert_eq!(

@@ -23,6 +23,7 @@ pub mod claims;
 pub mod cluster;
 pub mod gather;
 pub mod health;
+pub mod host_step;
 mod migration;
 pub mod objects;
 mod pod;

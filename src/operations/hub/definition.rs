@@ -2,10 +2,11 @@
 //!
 //! It is a custom resource, so a cluster that is no hub pays nothing for it.
 
-use crate::channel::api::{CHANNEL, PAUSE, RESUME};
-use crate::rollout::STATE_CONFIG_MAP;
-use coracle_api::server::sites::{Access, GROUP, PLURAL};
+use coracle_api::server::sites::Access;
 use coracle_client::{Client, ClientError};
+use coracle_hub_api::publishing::{CHANNEL, PAUSE, PUBLISHER_ROLE, RESUME};
+use coracle_hub_api::rollout::STATE_CONFIG_MAP;
+use coracle_records::site::{GROUP, PLURAL};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -14,7 +15,6 @@ const DEFINITION: &str = include_str!("definition.yaml");
 
 pub const VIEWER_ROLE: &str = "coracle:site-viewer";
 pub const ADMIN_ROLE: &str = "coracle:site-admin";
-pub const PUBLISHER_ROLE: &str = "coracle:release-publisher";
 
 /// Creates or updates the definition and the roles. It writes nothing if they are current. The kind is served a moment
 /// later.

@@ -8,7 +8,6 @@
 
 mod agent;
 pub mod channel;
-pub mod clock;
 pub mod definition;
 mod link_status;
 mod options;
@@ -17,25 +16,20 @@ mod problems;
 pub mod protocol;
 pub mod proxy;
 pub mod rename;
-pub mod report;
+pub mod reporter;
 pub mod restore;
-pub mod rollout;
+pub mod rollout_controller;
 pub mod rotation;
-pub mod secrets;
 mod server;
 pub mod servers;
-pub mod site;
-mod skew;
 pub mod supervisor;
 #[cfg(test)]
 mod tests;
-pub mod token;
 
 pub use agent::{Agent, LinkState};
 pub use options::{HubSettings, Options, SiteSettings};
-pub use protocol::{Key, OpenError, Refusal, Stream, StreamKind};
+pub use protocol::{OpenError, Refusal, Stream, StreamKind};
 pub use server::{Hub, Presence, manifest, site_name};
-pub use site::{Access, Approval, Site, Sites};
 
 /// Cleans up at the end of a scope, also when its future is dropped.
 struct OnDrop<F: FnMut()>(F);

@@ -1,8 +1,11 @@
 //! The `--hub` options of servers. They are stored in the cluster, so that they outlive the server that has them.
 
 use crate::protocol::{KEEP_ALIVE_SECONDS, PORT};
-use crate::site::Access;
+use coracle_client::stored::Document;
+use coracle_hub_api::Access;
+use coracle_hub_api::secrets::{CONTENT, OPTIONS, STATE_TYPE, StateError};
 use coracle_records::server_options;
+use k8s_openapi::api::core::v1::Secret;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -163,6 +166,19 @@ impl Shared<SiteSettings> {
         for settings in self.servers.values_mut().chain(&mut self.current) {
             settings.access = Access::None;
         }
+    }
+}
+
+impl Document for ClusterOptions {
+    type Object = Secret;
+    type Error = StateError;
+
+    const NAME: &str = OPTIONS;
+    const KEY: &str = CONTENT;
+    const SECRET_TYPE: &str = STATE_TYPE;
+
+    fn damaged(_: serde_json::Error) -> StateError {
+        StateError::Damaged(OPTIONS.to_owned())
     }
 }
 

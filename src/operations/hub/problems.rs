@@ -1,8 +1,8 @@
 //! What `coracle status` says about the link, at a site and at a hub.
 
 use crate::protocol::Refusal;
-use crate::secrets::StateError;
 use crate::{LinkState, OnDrop};
+use coracle_hub_api::secrets::StateError;
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
 use std::time::Duration;

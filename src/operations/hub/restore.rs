@@ -1,9 +1,12 @@
 //! Changes the objects of a snapshot, so that a restored hub or site allows nothing that may have ended since.
 
 use crate::options::ClusterOptions;
-use crate::rollout::{RolloutState, STATE_CONFIG_MAP, STATE_KEY};
-use crate::secrets::{self, CONTENT, HUB_KEY, NEXT_HUB_KEY, OPTIONS, SITE_KEY, StateError};
-use crate::{rotation, token};
+use coracle_hub_api::hub_keys::mark_exposed;
+use coracle_hub_api::rollout::{RolloutState, STATE_CONFIG_MAP, STATE_KEY};
+use coracle_hub_api::secrets::{
+    self, CONTENT, HUB_KEY, NEXT_HUB_KEY, OPTIONS, SITE_KEY, StateError,
+};
+use coracle_hub_api::token;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;
@@ -101,7 +104,7 @@ impl HubSnapshot {
     /// The key stays, because the sites learn its successor over links that need it.
     fn add_hub_key(&mut self, key: &str, json: &[u8]) -> Result<(), StateError> {
         let mut secret: Secret = serde_json::from_slice(json)?;
-        rotation::mark_exposed(&mut secret);
+        mark_exposed(&mut secret);
 
         self.changes_with_new_authority
             .insert(key.to_owned(), Some(with_data(json, &secret)?));
@@ -120,8 +123,8 @@ fn with_data(json: &[u8], secret: &Secret) -> Result<Vec<u8>, serde_json::Error>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rotation::HubKeys;
-    use crate::{Approval, Key, Site};
+    use coracle_hub_api::hub_keys::HubKeys;
+    use coracle_hub_api::{Approval, Key, Site};
     use serde_json::json;
 
     fn restored(

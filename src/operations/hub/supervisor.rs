@@ -1,18 +1,20 @@
 //! Stores this server's options and the cluster's keys, and runs hub and agent while the cluster has options for them.
 
 use crate::options::{ClusterOptions, HubSettings, Options, SiteSettings};
-use crate::protocol::{Key, Refusal};
-use crate::rotation::{self, HubKeys, Pin};
-use crate::secrets::{
-    self, CONTENT, HUB_KEY, NAMESPACE, NEXT_HUB_KEY, OPTIONS, PINNED_HUB_KEY, RECEIPT, SITE_KEY,
-    STATE_TYPE, StateError,
-};
+use crate::protocol::Refusal;
+use crate::rotation::{self, Pin};
 use crate::{Agent, Hub, LinkState, problems, update};
 use coracle_client::Client;
 use coracle_client::back_off::BackOff;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::{Scope, informer};
 use coracle_client::stored::Stored;
+use coracle_hub_api::Key;
+use coracle_hub_api::hub_keys::{HubKeys, reconcile_request};
+use coracle_hub_api::secrets::{
+    self, CONTENT, HUB_KEY, NAMESPACE, NEXT_HUB_KEY, OPTIONS, PINNED_HUB_KEY, RECEIPT, SITE_KEY,
+    STATE_TYPE, StateError,
+};
 use coracle_records::generation::ServingMode;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -170,7 +172,7 @@ impl Supervisor {
         }
 
         if let Some((keys, request)) = stored.get(HUB_KEY).zip(stored.get(NEXT_HUB_KEY)) {
-            rotation::reconcile_request(&self.client, keys, request).await?;
+            reconcile_request(&self.client, keys, request).await?;
         }
         Ok(())
     }

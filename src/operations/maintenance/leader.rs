@@ -2,12 +2,12 @@
 
 use crate::Error;
 use crate::facts::{Facts, replicas};
-use crate::host::{Failure, ask_for_reboot};
 use crate::plan::Plan;
 use crate::record::Record;
 use crate::turns::{self, Action, Observation};
 use coracle_client::stored::Stored;
 use coracle_client::{Client, ClientError, PatchType, object_path};
+use coracle_diagnosis::host_step::{Failure, ask_for_reboot};
 use coracle_records::annotations::REBOOTS_UNTIL;
 use coracle_records::host_step::HostStep;
 use coracle_records::maintenance::{Maintenance, Phase, Purpose, Turn};

@@ -9,7 +9,6 @@
 
 mod facts;
 mod hazards;
-pub mod host;
 mod leader;
 mod orders;
 mod plan;

@@ -1,14 +1,13 @@
 //! Previews, stores and ends orders, on any server. The caller has checked the user's rights, and `client` has all.
 
-use crate::Error;
 use crate::facts::Facts;
 use crate::hazards::{hazards, sentences};
-use crate::host::ask_for_reboot;
 use crate::plan::Plan;
 use crate::record::Record;
-use crate::turns;
+use crate::{Error, turns};
 use coracle_client::Client;
 use coracle_client::stored::Stored;
+use coracle_diagnosis::host_step::ask_for_reboot;
 use coracle_records::host_step::HostStep;
 use coracle_records::maintenance::{Maintenance, Order, Phase, Preview, Purpose, Turn};
 use coracle_scheduler::ClusterCopy;

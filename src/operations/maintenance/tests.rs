@@ -1,10 +1,10 @@
 //! Whole turns, against a cluster that obeys each action at once.
 
 use crate::facts::{Facts, NodeFacts, Owner, PodFacts};
-use crate::host::Failure;
 use crate::orders::conflicts;
 use crate::plan::{Plan, StayReason};
 use crate::turns::{self, Action, Observation, PHASE_TIMEOUT, SETTLE_TIME};
+use coracle_diagnosis::host_step::Failure;
 use coracle_records::maintenance::Phase::{
     self, Cancelled, Done, Draining, Failed, Needed, Rebooting, Recovering, Safe, Waiting,
 };

@@ -2,8 +2,8 @@
 
 use crate::facts::{Facts, NodeFacts};
 use crate::hazards::{Hazard, hazards, sentences};
-use crate::host::Failure;
 use crate::plan::Plan;
+use coracle_diagnosis::host_step::Failure;
 use coracle_records::maintenance::{Maintenance, Phase, Purpose, REBOOT_TIMEOUT, Subject, Turn};
 use coracle_upgrade::cluster::next_node;
 use std::collections::{BTreeMap, BTreeSet};

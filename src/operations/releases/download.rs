@@ -1,9 +1,10 @@
 //! Gets the files of a release, within a rate and a time of day. What has arrived is kept, also over a power cut.
 
-use crate::channel::{Blob, File};
 use crate::damage::{DamageMark, MARKED_BYTES_MIN};
-use crate::files;
 use crate::source::Visit;
+use coracle_channel::channel::File;
+use coracle_channel::space::{SPARE_BYTES, SpaceError, ensure_space, spare_bytes};
+use coracle_channel::{Blob, files};
 use coracle_containment::spawn_blocking;
 use coracle_host::pacing::AsyncPacedFile;
 use futures::TryStreamExt;
@@ -13,17 +14,13 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// What a release leaves free, so that it does not make its node evict pods.
-const SPARE_BYTES: u64 = 256 << 20;
-/// Smaller files need no reserve, so that a release can mend the application that fills the disk.
-const SMALL_BYTES_MAX: u64 = 1 << 20;
 /// For a link that drops: a download that has made progress goes on after this time.
 const RETRY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum DownloadError {
-    #[error("it needs {} MiB, and the disk has {} MiB", needed.div_ceil(1 << 20), free >> 20)]
-    NoSpace { needed: u64, free: u64 },
+    #[error(transparent)]
+    Space(#[from] SpaceError),
     #[error("the file {0} is not the one that was signed; copy it to the channel again")]
     Damaged(String),
     #[error("{0:#}")]
@@ -76,25 +73,6 @@ pub async fn await_window(window: Option<Window>) {
 /// The free space for a file and its encoding. An image is also unpacked.
 fn needed_bytes(encoded: u64, content: u64) -> u64 {
     encoded + 2 * content + spare_bytes(content)
-}
-
-/// The space that a file of this size must leave free.
-pub(crate) fn spare_bytes(bytes: u64) -> u64 {
-    if bytes > SMALL_BYTES_MAX {
-        SPARE_BYTES
-    } else {
-        0
-    }
-}
-
-pub(crate) fn ensure_space(directory: &Path, needed: u64) -> Result<(), DownloadError> {
-    let disk = nix::sys::statvfs::statvfs(directory).map_err(std::io::Error::from)?;
-    #[allow(clippy::useless_conversion)] // They are narrower on some architectures.
-    let free = u64::from(disk.blocks_available()) * disk.fragment_size() as u64;
-    if needed > free {
-        return Err(DownloadError::NoSpace { needed, free });
-    }
-    Ok(())
 }
 
 pub struct Download<'a> {
@@ -274,14 +252,14 @@ mod tests {
             window: None,
         };
         let file = File {
-            role: crate::channel::Role::Objects,
+            role: coracle_channel::channel::Role::Objects,
             content: Blob::of(b""),
-            encodings: vec![crate::channel::Encoding { base: None, blob }],
+            encodings: vec![coracle_channel::channel::Encoding { base: None, blob }],
             architecture: None,
         };
         let error = download.ensure(&file).await.unwrap_err();
         assert!(
-            matches!(error, DownloadError::NoSpace { needed, .. } if needed == (1 << 60) - 1000)
+            matches!(error, DownloadError::Space(SpaceError::Full { needed, .. }) if needed == (1 << 60) - 1000)
         );
     }
 
@@ -307,7 +285,7 @@ mod tests {
         let root = channel.path().to_owned();
         let content = vec![1; 100_000];
         let blob = Blob::of(&content);
-        let path = root.join(crate::channel::BLOBS).join(blob.name());
+        let path = root.join(coracle_channel::channel::BLOBS).join(blob.name());
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, vec![2; 100_001]).unwrap();
 
@@ -333,7 +311,7 @@ mod tests {
         let (channel, site) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (root, blobs) = (
             channel.path().to_owned(),
-            channel.path().join(crate::channel::BLOBS),
+            channel.path().join(coracle_channel::channel::BLOBS),
         );
         std::fs::create_dir_all(&blobs).unwrap();
         let text = |end: u32| {
@@ -345,7 +323,7 @@ mod tests {
             .map(|end| files::store(&root, |file| file.write_all(text(end).as_bytes())).unwrap());
         let encodings = [Some(old.clone()), None].map(|base| {
             let path = base.as_ref().map(|base| root.join(base.name()));
-            crate::channel::Encoding {
+            coracle_channel::channel::Encoding {
                 base,
                 blob: files::store(&blobs, |out| {
                     files::encode(&root.join(content.name()), path.as_deref(), out)
@@ -356,7 +334,7 @@ mod tests {
         let (whole, file) = (
             encodings[1].blob.name(),
             File {
-                role: crate::channel::Role::Objects,
+                role: coracle_channel::channel::Role::Objects,
                 content,
                 encodings: encodings.to_vec(),
                 architecture: None,

@@ -1,14 +1,15 @@
 //! Where a channel is: in a directory, on a web server, in a registry or on the site's hub.
 
-use crate::channel::{BLOBS, Blob, INDEX, INDEX_BYTES_MAX};
 use crate::hub::HubChannel;
 use anyhow::{Context, ensure};
-use bytes::Bytes;
+use coracle_channel::channel::{BLOBS, INDEX};
+use coracle_channel::store::{self, Chunks};
+use coracle_channel::{Blob, INDEX_BYTES_MAX};
 use coracle_client::outside::{self, Client, Options, OutsideError, Response, Trust, Url};
-use coracle_image::{Artifact, Images, Reference};
-use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use coracle_image::{Artifact, Images};
+use coracle_oci::Reference;
+use futures::stream::{StreamExt, TryStreamExt};
 use std::io::{self, Seek};
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +43,6 @@ impl std::str::FromStr for Source {
         }
     }
 }
-
-pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
 /// A channel during one visit.
 pub enum Visit {
@@ -116,15 +115,7 @@ impl Visit {
     pub async fn validator(&self, blob: &Blob) -> Result<String, anyhow::Error> {
         let name = format!("{BLOBS}/{}", blob.name());
         match self {
-            Visit::Directory(path) => {
-                let data = std::fs::metadata(path.join(&name)).context(name)?;
-                Ok(format!(
-                    "{} {}.{}",
-                    data.len(),
-                    data.ctime(),
-                    data.ctime_nsec()
-                ))
-            }
+            Visit::Directory(path) => store::validator(&path.join(&name)).context(name),
             Visit::Web(client, url) => {
                 let response = outside::send(client.head(file_url(url, &name))).await?;
                 let headers = ["etag", "last-modified", "content-length"]
@@ -140,17 +131,8 @@ impl Visit {
     async fn read(&self, name: &str, from: u64) -> Result<(u64, Chunks), anyhow::Error> {
         match self {
             Visit::Directory(path) => {
-                let mut file =
-                    std::fs::File::open(path.join(name)).with_context(|| name.to_owned())?;
-                file.seek(io::SeekFrom::Start(from))?;
-                Ok((
-                    from,
-                    tokio_util::io::ReaderStream::with_capacity(
-                        tokio::fs::File::from_std(file),
-                        64 << 10,
-                    )
-                    .boxed(),
-                ))
+                let chunks = store::read_from(&path.join(name), from);
+                Ok((from, chunks.with_context(|| name.to_owned())?))
             }
             Visit::Web(client, url) => {
                 let mut request = client.get(file_url(url, name));

@@ -7,7 +7,7 @@ use crate::operations::Operations;
 use crate::placement::{confine, fits, place, users};
 use crate::repository::Repository;
 use anyhow::{Context, bail, ensure};
-use coracle_controllers::backups::nodes_with_data;
+use coracle_backup_jobs::schedule::nodes_with_data;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_records::migration::FOR_CLAIM;
 use coracle_records::replacement::{NEW_VOLUME_FOR, Phase, Request, Source, temporary_name};

@@ -3,8 +3,8 @@
 use crate::objects::{DEPLOYMENT, Objects, STATEFUL_SET};
 use crate::search::one_of;
 use coracle_client::ClientError;
-use coracle_controllers::replacement::claims_of_pod;
 use coracle_object::json_fields::{Fields, FieldsMut, list, map, present, text};
+use coracle_object::storage::claims_of_pod;
 use serde_json::{Value, json};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";

@@ -8,7 +8,7 @@ use crate::schedule::{
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coracle_controllers::backups;
+use coracle_backup_jobs::jobs;
 use coracle_object::json_fields::{Fields, FieldsMut, list, map, present, text};
 use coracle_object::storage::CLAIM_NAMESPACE;
 use coracle_records::backup_coverage;
@@ -24,7 +24,7 @@ pub const LOCATION: &str = "RESTIC_REPOSITORY";
 /// What a pod needs to open the repository of one claim.
 #[derive(Clone)]
 pub struct Repository {
-    pub location: backups::Repository,
+    pub location: jobs::Repository,
     /// It is a part of a whole cluster's repository.
     pub is_of_cluster: bool,
     /// Its Jobs and their Secrets are in `kube-system`, because the claim's namespace must not learn the credentials.
@@ -47,7 +47,7 @@ struct Relayed {
 impl Default for Repository {
     fn default() -> Repository {
         Repository {
-            location: backups::Repository {
+            location: jobs::Repository {
                 image: IMAGE.to_owned(),
                 directory: None,
             },
@@ -105,7 +105,7 @@ impl Repository {
     ) -> Result<Repository, anyhow::Error> {
         let is_of_cluster = is_cluster_schedule(cron_job);
         let mut repository = Repository {
-            location: backups::Repository::of_job(cron_job.field(JOB_SPEC)),
+            location: jobs::Repository::of_job(cron_job.field(JOB_SPEC)),
             is_of_cluster,
             is_in_system: is_of_cluster,
             secret: Map::new(),
@@ -125,7 +125,7 @@ impl Repository {
     pub fn of_access(access: &Access, image: &str, namespace: &str, claim: &str) -> Repository {
         let is_directory = access.is_directory();
         let mut repository = Repository {
-            location: backups::Repository {
+            location: jobs::Repository {
                 image: image.to_owned(),
                 directory: is_directory.then(|| access.repository.clone()),
             },

@@ -4,8 +4,9 @@ use crate::objects::{CONFIG_MAP, CRON_JOB, Objects, SECRET, annotation};
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coracle_backup_jobs::jobs::variable;
+use coracle_backup_jobs::{identity, schedule};
 use coracle_client::ClientError;
-use coracle_controllers::backups::{self, variable};
 use coracle_object::json_fields::{Fields, text};
 use coracle_records::claim_backup::{BACKUP_OF, cluster_schedule_name, schedule_name};
 use coracle_records::cluster_backup::{self, Access, Order};
@@ -99,16 +100,16 @@ pub async fn cluster_tag(objects: Objects<'_>) -> Result<Option<String>, anyhow:
     Ok(system
         .metadata
         .uid
-        .map(|uid| backups::cluster_tag(&uid, record.as_ref())))
+        .map(|uid| identity::cluster_tag(&uid, record.as_ref())))
 }
 
 /// The generations whose branches this cluster continues.
 pub async fn lineage(objects: Objects<'_>, claim: &str) -> Result<String, anyhow::Error> {
     if let Some(record) = generation_record(objects).await? {
-        return Ok(backups::lineage(&record));
+        return Ok(identity::lineage(&record));
     }
     let schedule = objects.find(CRON_JOB, &schedule_name(claim)).await?;
     let schedule = schedule.unwrap_or_default();
-    let known = variable(schedule.field(JOB_SPEC), backups::LINEAGE);
+    let known = variable(schedule.field(JOB_SPEC), schedule::LINEAGE);
     Ok(known.unwrap_or_default().to_owned())
 }

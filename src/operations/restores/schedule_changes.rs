@@ -5,9 +5,13 @@ use crate::repository::Repository;
 use crate::schedule::{JOB_SPEC, cluster_order, cluster_schedule, generation_record, schedule_of};
 use crate::search::{Found, one_of};
 use anyhow::ensure;
+use coracle_backup_jobs::identity::lags_behind;
+use coracle_backup_jobs::jobs::variable;
+use coracle_backup_jobs::schedule::VOLUME;
+use coracle_backup_jobs::settings;
+use coracle_backup_jobs::settings::apply_settings;
 use coracle_backups::chain::Chain;
 use coracle_client::ClientError;
-use coracle_controllers::backups::{self, VOLUME, variable};
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_records::backup_settings::Settings;
@@ -45,7 +49,7 @@ pub async fn when_current(objects: Objects<'_>, claim: &Value) -> Result<Value, 
         let has_volume = variable(template, VOLUME) == Some(text(claim, "/spec/volumeName"));
         let lags = record
             .as_ref()
-            .is_some_and(|record| backups::lags_behind(template, record));
+            .is_some_and(|record| lags_behind(template, record));
 
         let timeout = if lags {
             RESTART_TIMEOUT
@@ -85,7 +89,7 @@ pub struct Change {
 impl Change {
     /// Keeps what a person has added to the CronJob.
     fn apply(&self, cron_job: &mut Value, repository: &Repository) {
-        backups::apply_settings(&self.settings, cron_job);
+        apply_settings(&self.settings, cron_job);
         repository.location.apply(cron_job.field_mut(JOB_SPEC));
         match &self.node {
             Some(node) => cron_job.set(PREFERRED_NODES, preference(std::slice::from_ref(node))),
@@ -129,8 +133,8 @@ pub async fn change(
 
     let stored = loop {
         let old = find_own(objects, claim).await?;
-        let mut cron_job =
-            old.unwrap_or_else(|| backups::cron_job(&change.settings, claim, &repository.location));
+        let mut cron_job = old
+            .unwrap_or_else(|| settings::cron_job(&change.settings, claim, &repository.location));
         change.apply(&mut cron_job, repository);
         match objects.put(CRON_JOB, &cron_job).await {
             // The leader writes to it too.
@@ -173,7 +177,7 @@ pub async fn resume(
         allows_same_disk: settings.allows_same_disk && repository.location.directory.is_some(),
         ..settings
     };
-    let mut cron_job = backups::cron_job(&settings, claim, &repository.location);
+    let mut cron_job = settings::cron_job(&settings, claim, &repository.location);
     let origin = backups.last().and_then(|backup| backup.cluster.as_deref());
     let origin = origin.unwrap_or("unknown");
     cron_job.set(["metadata", "annotations", BACKUP_INHERITED_FROM], origin);

@@ -4,11 +4,11 @@
 use crate::objects::{JOB, JobFailed, NODE, Objects, POD, VOLUME, container_statuses, exit_code};
 use crate::repository::Repository;
 use anyhow::{Context, bail};
+use coracle_backup_jobs::binds::BIND_VOLUME_PREFIX;
+use coracle_backup_jobs::schedule::nodes_with_data;
 use coracle_backups::chain::Chain;
 use coracle_client::reasons::kubelet::MountFailure;
 use coracle_client::{ClientError, ListParams};
-use coracle_controllers::backups::BIND_VOLUME_PREFIX;
-use coracle_controllers::backups::nodes_with_data;
 use coracle_diagnosis::gather::{fetch, items};
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{FieldsMut, list, text};
@@ -309,7 +309,7 @@ pub async fn finish(objects: Objects<'_>, job: &Value) -> Result<String, anyhow:
 
 async fn finish_unless_missed(objects: Objects<'_>, job: &Value) -> Result<String, anyhow::Error> {
     let spec = job.get("spec").unwrap_or(&Value::Null);
-    let Some(directory) = coracle_controllers::backups::Repository::of_job(spec).directory else {
+    let Some(directory) = coracle_backup_jobs::jobs::Repository::of_job(spec).directory else {
         return objects.finish(job).await;
     };
 

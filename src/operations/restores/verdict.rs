@@ -7,10 +7,9 @@ use crate::repository::Repository;
 use crate::schedule::{cluster_schedule, own_schedule};
 use crate::search;
 use anyhow::{Context, bail};
+use coracle_backup_jobs::jobs::{inspection_job, set_variable};
+use coracle_backup_jobs::schedule::{current_job_spec, nodes_with_data};
 use coracle_client::object_path;
-use coracle_controllers::backups::{
-    current_job_spec, inspection_job, nodes_with_data, set_variable,
-};
 use coracle_diagnosis::gather::{fetch, items};
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{FieldsMut, list, present, text};

@@ -6,13 +6,10 @@
 //! - A new binary stays installed only if the node was Ready with it.
 //! - Old and new binaries read each other's records and messages, so fields may only be added.
 
-mod arm_version;
 mod binary;
 pub mod cluster;
 mod lease_lock;
 pub mod node;
 pub mod stamp;
-mod version;
 
-pub use binary::{Binary, BinaryError};
-pub use version::Version;
+pub use binary::{BinaryError, check_binary};

@@ -1,9 +1,10 @@
 //! The lines in a binary that say which build it is. `cross/stamp.py` completes them after linking, so that a new commit
 //! needs no compiler.
 
+use coracle_binary::Version;
+use coracle_binary::version::PREFIX;
 use std::sync::LazyLock;
 
-pub(super) const PREFIX: &str = "coracle binary v";
 /// `cross/stamp.py` has the same number.
 const STAMP_BYTES: usize = 160;
 
@@ -47,4 +48,9 @@ impl Stamp {
             tree_state: next(),
         }
     }
+}
+
+/// The version of this program.
+pub fn own_version() -> Version {
+    Version::parse(Stamp::own().version).unwrap_or(Version::ZERO)
 }

@@ -3,10 +3,11 @@
 //!
 //! Single archives, such as those of a release, are imported on request and kept in the same way.
 
+use crate::Images;
 use crate::import::Importer;
-use crate::{ImageError, Images};
 use coracle_host::folder_watch::Watch;
 use coracle_host::writers;
+use coracle_oci::ImageError;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

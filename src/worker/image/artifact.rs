@@ -1,11 +1,12 @@
 //! Something in a registry that is no image: a configuration and blobs. The caller verifies them.
 
-use crate::digest::Digest;
-use crate::manifest::Descriptor;
+use crate::Images;
 use crate::registry::{RemoteImage, blob};
 use crate::sources::{Keyring, endpoints};
-use crate::{ImageError, Images, Reference};
 use bytes::Bytes;
+use coracle_oci::digest::Digest;
+use coracle_oci::manifest::Descriptor;
+use coracle_oci::{ImageError, Reference};
 use futures::Stream;
 use std::io;
 use std::sync::Arc;

@@ -3,8 +3,9 @@
 //! An import is a proposal until the record of its tag changes, whatever to. So the cluster's store orders all imports.
 //! `cluster.json` has the proposals, and how far each tag has followed.
 
+use super::Images;
 use super::durable::replace;
-use super::{Image, ImageError, Images, Reference};
+use coracle_oci::{Image, ImageError, Reference};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

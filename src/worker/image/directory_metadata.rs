@@ -5,11 +5,11 @@
 //! below while it unpacks. Here each layer is unpacked once for all images, which may have other layers below it. So an
 //! image with such directories gets one more layer on top, which has only directories.
 
-use super::ImageError;
 use super::copy::make_directory_like;
-use super::digest::Digest;
 use super::layers::Layers;
 use super::tree::is_opaque;
+use coracle_oci::ImageError;
+use coracle_oci::digest::Digest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;

@@ -1,8 +1,9 @@
 //! An image's JSON documents by digest, whoever sent them.
 
-use super::digest::Digest;
-use super::manifest::{self, Descriptor, Manifest};
-use super::{ImageError, Reference, platform};
+use super::platform;
+use coracle_oci::digest::Digest;
+use coracle_oci::manifest::{self, Descriptor, Manifest};
+use coracle_oci::{ImageError, Reference};
 use std::collections::BTreeMap;
 
 /// Maximum nesting of indexes.

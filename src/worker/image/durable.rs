@@ -1,8 +1,8 @@
 //! Atomic writes that survive a power cut, free disk space, and temporary directories that are removed on drop.
 
-use super::ImageError;
+use coracle_oci::ImageError;
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::OnceLock;
 
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> Result<(), ImageError> {
@@ -66,38 +66,6 @@ fn free_bytes(path: &Path) -> Result<u64, ImageError> {
 
 fn without_reserve(available_bytes: u64, total_bytes: u64) -> u64 {
     available_bytes.saturating_sub(RESERVE_BYTES_MAX.min(total_bytes / 50))
-}
-
-/// A directory in this store's `tmp` that is removed on drop. The removal of [`tempfile::TempDir`] would enter mounts.
-pub(super) struct TempDir {
-    path: PathBuf,
-}
-
-impl TempDir {
-    /// Creates an empty directory in `tmp`.
-    pub fn new(tmp: &Path) -> Result<TempDir, ImageError> {
-        let created = tempfile::tempdir_in(tmp);
-        let path = created
-            .map_err(|error| ImageError::io("create a directory in", tmp, error))?
-            .keep();
-        Ok(TempDir { path })
-    }
-
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        match coracle_host::remove_dir_all(&self.path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                // The next start removes it.
-                tracing::warn!(path = %self.path.display(), %error, "cannot remove a temporary directory; the next start tries again");
-            }
-            _ => {}
-        }
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 use super::sparse::{self, SparseFile};
 use super::tar_reader::{Header, TarReader, Timestamp};
 use super::tree::{LayerPath, PATH_BYTES_MAX};
+use coracle_oci::media::LAYER_BYTES_MAX;
 use std::ffi::{CString, OsStr, OsString};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -15,9 +16,6 @@ use tar::EntryType;
 
 /// Maximum number of entries of one layer; the largest public images have a few hundred thousand.
 const ENTRIES_MAX: u64 = 1_000_000;
-
-/// Maximum unpacked size of one layer. Few boards have a larger disk.
-pub const LAYER_BYTES_MAX: u64 = 32 * 1024 * 1024 * 1024;
 
 /// Maximum length of a layer's tar stream with its headers, which bounds the time for reading it.
 pub(super) const STREAM_BYTES_MAX: u64 = 2 * LAYER_BYTES_MAX;

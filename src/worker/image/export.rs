@@ -3,11 +3,12 @@
 //! The layers are uncompressed, so the image's manifests no longer describe them. `manifest.json` carries those in fields of
 //! our own, with which an import restores the names by digest.
 
-use super::digest::{Digest, HashingReader};
+use super::Images;
 use super::documents::Documents;
-use super::import::DockerImage;
 use super::tar_record::{RecordedLayer, TarReplay};
-use super::{Image, ImageError, Images};
+use coracle_oci::archive::DockerImage;
+use coracle_oci::digest::{Digest, HashingReader};
+use coracle_oci::{Image, ImageError};
 use std::io::{self, Read, Write};
 
 /// An image that is ready to be written.

@@ -1,14 +1,15 @@
 //! Parsers of untrusted data, for fuzzers and tools that inspect a file without an image store. The only I/O is on the
 //! given reader and directory.
 
-pub use super::entry::{LAYER_BYTES_MAX, LayerSummary, UnpackError, check_layer};
+pub use super::entry::{LayerSummary, UnpackError, check_layer};
 
-use super::archive::Spool;
-use super::decompress::decompress;
-use super::digest::Digest;
-use super::manifest::{self, Configuration, Manifest};
 use super::sources::Registries;
-use super::{ImageError, import, media, platform};
+use super::{import, platform};
+use coracle_oci::archive::Spool;
+use coracle_oci::decompress::decompress;
+use coracle_oci::digest::Digest;
+use coracle_oci::manifest::{self, Configuration, Manifest};
+use coracle_oci::{ImageError, media};
 use std::io::Read;
 use std::path::Path;
 

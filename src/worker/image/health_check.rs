@@ -1,8 +1,9 @@
 //! An image's `HEALTHCHECK`. Only Compose services use it, so it is read on demand from the image's stored documents.
 
-use super::digest::Digest;
+use super::Images;
 use super::documents::Documents;
-use super::{Image, ImageError, Images, manifest};
+use coracle_oci::digest::Digest;
+use coracle_oci::{Image, ImageError, manifest};
 use serde::Deserialize;
 use std::time::Duration;
 

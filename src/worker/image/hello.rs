@@ -1,11 +1,12 @@
 //! The built-in image `coracle.local/hello`: the node's own binary, so that a first pod needs no network. If the binary
 //! is not static, the image also has its shared libraries.
 
-use super::digest::{Digest, HashingReader};
-use super::durable::TempDir;
 use super::layer_checksum::WrittenFiles;
 use super::layers::make_root;
-use super::{ImageConfig, ImageError, Images, shared_libraries};
+use super::{Images, shared_libraries};
+use coracle_oci::digest::{Digest, HashingReader};
+use coracle_oci::temp_dir::TempDir;
+use coracle_oci::{ImageConfig, ImageError};
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -36,7 +37,7 @@ pub(super) fn ensure(images: &Images, executable: &Path) -> Result<(), ImageErro
     let note = images.layers.read_file(STATE_FILE).unwrap_or_default();
     let (recorded, before) = note.split_once('\n').unwrap_or((&note, ""));
     let current = images.find(NAME)?;
-    let is_intact = |image: &super::Image| images.damaged_layer(image).is_none();
+    let is_intact = |image: &coracle_oci::Image| images.damaged_layer(image).is_none();
     if recorded == stamp && current.as_ref().is_some_and(is_intact) {
         return Ok(());
     }

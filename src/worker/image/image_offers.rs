@@ -3,12 +3,12 @@
 //! `offers/<hex of id>.json` is written after the image's record and removed after it. Without the file, the image is
 //! not given to other nodes; the next pull writes it again.
 
+use super::Images;
 use super::durable::replace;
 use super::layers::list_directory;
 use super::neighbours::{Answer, ImageOffer};
-use super::reference::Reference;
 use super::sources::{Credentials, Keyring};
-use super::{Image, ImageError, Images};
+use coracle_oci::{Image, ImageError, Reference};
 use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

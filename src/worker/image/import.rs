@@ -1,16 +1,14 @@
 //! Finds the images in an archive and imports them.
 
-use super::archive::{Spool, blob_name};
-use super::digest::Digest;
 use super::documents::Documents;
 use super::image_offers::StoredOffer;
 use super::layers::ExpectedLayer;
-use super::manifest::{self, Configuration, Descriptor, Manifest};
-use super::platform;
-use super::reference::Reference;
-use super::{Image, ImageError, Images, Progress};
+use super::{Images, platform};
 use coracle_object::footprint::Footprint;
-use serde::{Deserialize, Serialize};
+use coracle_oci::archive::{DockerImage, Spool, blob_name, name_of};
+use coracle_oci::digest::Digest;
+use coracle_oci::manifest::{self, Configuration, Descriptor, Manifest};
+use coracle_oci::{Image, ImageError, Progress, Reference};
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
@@ -38,20 +36,6 @@ struct ArchivedImage {
     layers: Vec<(String, Option<Digest>)>,
     /// Configuration, manifests and indexes, for other nodes.
     documents: Vec<String>,
-}
-
-/// An entry of docker's `manifest.json`.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct DockerImage {
-    pub config: String,
-    pub repo_tags: Option<Vec<String>>,
-    pub layers: Vec<String>,
-    /// Our exports add the names by digest, and the manifests that prove them.
-    #[serde(default)]
-    pub coracle_digests: Vec<String>,
-    #[serde(default)]
-    pub coracle_manifests: Vec<String>,
 }
 
 /// Who imports an archive.
@@ -255,16 +239,6 @@ fn oci_images(spool: &Spool) -> Result<Vec<ArchivedImage>, ImageError> {
         .into_iter()
         .map(|(name, entries)| oci_image(spool, &name, &entries, &mut used))
         .collect()
-}
-
-/// The full name in an entry's annotations: containerd's, otherwise the image-spec's if it is more than a tag.
-pub(super) fn name_of(entry: &Descriptor) -> Option<String> {
-    let annotation = |key: &str| entry.annotations.as_ref().and_then(|all| all.get(key));
-    annotation("io.containerd.image.name")
-        .or_else(|| {
-            annotation("org.opencontainers.image.ref.name").filter(|name| name.contains(['/', ':']))
-        })
-        .cloned()
 }
 
 fn oci_image(

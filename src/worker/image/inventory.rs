@@ -2,7 +2,8 @@
 //!
 //! Times are kept in memory only. After a restart all images count as just detected, as in upstream's kubelet.
 
-use super::{Image, ImageError, Images, hello};
+use super::{Images, hello};
+use coracle_oci::{Image, ImageError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An image with the data that garbage collection decides by.
@@ -151,7 +152,7 @@ mod tests {
             digests: vec![digest.into()],
             layers: Vec::new(),
             size_bytes: 0,
-            config: super::super::ImageConfig::default(),
+            config: coracle_oci::ImageConfig::default(),
         };
         let ours = image("r.lan:5000/base/a:1", "r.lan:5000/base/a@sha256:00");
         for (pattern, pinned) in [

@@ -7,18 +7,21 @@
 //! them fit in overlayfs' mount options. A layer is unpacked in `tmp/`, verified and synced, and only then renamed to
 //! its final path.
 
-use super::buffers::CountingReader;
-use super::decompress::decompress;
-use super::digest::{Digest, HashingReader};
-use super::durable::{TempDir, make_room, replace, sync_parent, sync_tree};
+use super::durable::{make_room, replace, sync_parent, sync_tree};
 use super::entry::STREAM_BYTES_MAX;
 use super::layer_checksum::{Checksums, Reading, WrittenFiles};
+use super::migration;
 use super::neighbours::ArrivingLayer;
 use super::pipeline::hash_and_consume;
 use super::tar_record::{self, Growth, Phase, RecordedLayer, RecordingReader, TarRecorder};
-use super::unpack::{LAYER_BYTES_MAX, UnpackError, UnpackedLayer, unpack};
+use super::unpack::{UnpackError, UnpackedLayer, unpack};
 use super::verify::Verified;
-use super::{ImageError, migration};
+use coracle_oci::ImageError;
+use coracle_oci::buffers::CountingReader;
+use coracle_oci::decompress::decompress;
+use coracle_oci::digest::{Digest, HashingReader};
+use coracle_oci::media::LAYER_BYTES_MAX;
+use coracle_oci::temp_dir::TempDir;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

@@ -2,8 +2,8 @@
 //!
 //! A fixed number of buffers circulates between the threads. A stage that ends drops its channels, which ends the others.
 
-use super::digest::Digest;
 use coracle_containment::{Panicked, Work};
+use coracle_oci::digest::Digest;
 use ring::digest::{Context, SHA256};
 use std::io::{self, Read};
 use std::ops::Range;

@@ -3,11 +3,11 @@
 //! `images/<hex of id>.json` describes an image; `names.json` maps every full name, by tag or digest, to an image. One
 //! rename moves a name to another image. An image is written before its names and removed after them.
 
-use super::digest::Digest;
 use super::durable::sync_parent;
-use super::{Image, ImageConfig, ImageError};
 use coracle_host::mirror;
 use coracle_node_health::storage::report_repair;
+use coracle_oci::digest::Digest;
+use coracle_oci::{Image, ImageConfig, ImageError};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,8 +1,9 @@
 //! Prepares the directories of one container's overlay mount.
 
-use super::digest::Digest;
 use super::layers::Layers;
-use super::{Image, ImageError, RootFs, directory_metadata};
+use super::{RootFs, directory_metadata};
+use coracle_oci::digest::Digest;
+use coracle_oci::{Image, ImageError};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

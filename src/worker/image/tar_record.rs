@@ -5,6 +5,7 @@
 //! has about 60 bytes per file. It can be read while the layer is still being unpacked: [`Growth`] says how far.
 
 use super::tree;
+use coracle_oci::buffers::{self, at_most, read_some};
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
@@ -195,7 +196,7 @@ pub struct RecordingReader<'a, R> {
 
 impl<R: Read> Read for RecordingReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let data = super::buffers::read_some(&mut self.inner, buffer)?;
+        let data = read_some(&mut self.inner, buffer)?;
         self.recorder.borrow_mut().add(data);
         Ok(data.len())
     }
@@ -275,9 +276,7 @@ impl Read for GrowingFile {
         }
         let ready = usize::try_from(state.bytes - self.position).unwrap_or(usize::MAX);
         drop(state);
-        let count = self
-            .file
-            .read_at(super::buffers::at_most(buffer, ready), self.position)?;
+        let count = self.file.read_at(at_most(buffer, ready), self.position)?;
         self.position += count as u64;
         Ok(count)
     }
@@ -338,7 +337,7 @@ impl TarReplay {
     /// Reads the next piece. Returns `false` at the end of the record.
     fn next_piece(&mut self) -> io::Result<bool> {
         let mut head = [0; PIECE_HEAD_BYTES];
-        match super::buffers::fill(&mut self.record, &mut head)? {
+        match buffers::fill(&mut self.record, &mut head)? {
             0 => return Ok(false),
             PIECE_HEAD_BYTES => {}
             _ => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -410,7 +409,7 @@ impl TarReplay {
                 &self.open.insert((content.path.clone(), file)).1
             }
         };
-        let buffer = super::buffers::at_most(buffer, wanted);
+        let buffer = at_most(buffer, wanted);
         let mut count = file.read_at(buffer, content.offset)?;
         if count == 0 {
             // The end of a file that ends in a hole gets its length last. The receiver would notice a damaged file.
@@ -456,8 +455,8 @@ impl Read for TarReplay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::digest::Digest;
     use crate::layers::{ExpectedLayer, Layers};
+    use coracle_oci::digest::Digest;
     use tar::{Builder, EntryType, Header};
 
     /// Has what makes streams differ from their files: long names, links in paths, holes, hard links, and padding.

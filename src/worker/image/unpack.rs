@@ -3,7 +3,8 @@
 //! `entry` decides what to create for each entry; this file creates it. Whiteouts become overlayfs' whiteouts. Nothing
 //! is written outside the directory (`tree`), and everything that an archive controls has a size limit.
 
-pub(super) use super::entry::{LAYER_BYTES_MAX, UnpackError};
+pub(super) use super::entry::UnpackError;
+use coracle_oci::media::LAYER_BYTES_MAX;
 
 use super::durable::{make_room, sync_file_system};
 use super::entry::{self, EntryAction, PlannedEntry};

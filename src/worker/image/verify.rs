@@ -1,13 +1,14 @@
 //! Finds layers that have changed on disk: before a layer's first use by this process, when a container fails, and in
 //! the scrub. A damaged layer is marked as incomplete, so that the next pull or import replaces it.
 
-use super::digest::{Digest, HashingReader};
 use super::layer_checksum::{Checksums, Reading, WrittenFiles};
 use super::layers::{Layers, SIZE_FILE, list_directory};
-use super::unpack::LAYER_BYTES_MAX;
-use super::{Image, ImageError, Images, tar_record};
+use super::{Images, tar_record};
 use coracle_host::mirror::is_damage;
 use coracle_node_health::storage::report_repair;
+use coracle_oci::digest::{Digest, HashingReader};
+use coracle_oci::media::LAYER_BYTES_MAX;
+use coracle_oci::{Image, ImageError};
 use parking_lot::{FairMutex, Mutex};
 use std::collections::BTreeMap;
 use std::fs;

@@ -2,7 +2,8 @@
 
 use super::registry::RemoteImage;
 use super::sources::{Keyring, endpoints};
-use super::{Images, Reference, is_id};
+use super::{Images, is_id};
+use coracle_oci::Reference;
 use std::collections::BTreeMap;
 
 /// References by their full names, each with the image ID that it may stand for.

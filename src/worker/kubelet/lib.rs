@@ -32,8 +32,7 @@ pub mod spec;
 mod sync;
 mod volumes;
 
-pub use sync::provisioner::local_volume;
-pub use volumes::claim_directory::{ADOPTED_PREFIX, claim_of_directory};
+pub use volumes::claim_directory::claim_of_directory;
 
 use ::http::{Request, Response};
 use axum::body::Body;
@@ -106,7 +105,7 @@ pub use node::lease::Heartbeat;
 pub use resources::imported_images::ImageCopy;
 pub use sync::context::{ResolverConfig, SecretRewrite};
 pub use sync::health::read_as_proc_files;
-pub use volumes::{HELPER_VERB, compose as compose_claim, helper_main, unmount};
+pub use volumes::{helper_main, unmount};
 
 /// The kubelet's dependencies, passed in by node.rs.
 pub struct KubeletDeps {

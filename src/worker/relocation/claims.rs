@@ -1,15 +1,15 @@
 //! Brings a claim's newer data from the place where it was, and remembers which place counts.
 
 use crate::tree::{self, Progress};
-use crate::{at, exchange, if_found, location, notes};
+use crate::{at, if_found, location, notes};
+use coracle_host::exchange::{exchange, sync};
 use coracle_host::mounts::{self, Mount};
 use coracle_host::processes::is_same_file;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// Below the data directory: local claims, and the copies of replicated ones.
 const FOLDERS: [&str; 2] = ["storage", "volumes"];
@@ -103,7 +103,7 @@ pub fn catch_up(old: &Path, new: &Path, data_dir: &Path, progress: Progress<'_>)
 
     if !new.try_exists()? {
         fs::rename(&copy, new).map_err(at(new))?;
-        return tree::sync(new);
+        return sync(new);
     }
 
     // The copy gets the name under which the other one is kept, so that no crash leaves that as `.incoming`.

@@ -13,21 +13,5 @@ pub mod notes;
 mod tests;
 pub mod tree;
 
+use coracle_host::exchange::at;
 use coracle_host::if_found;
-use std::io;
-use std::path::Path;
-
-/// Adds the path to an error, and keeps its kind.
-fn at<E: Into<io::Error>>(path: &Path) -> impl Fn(E) -> io::Error {
-    move |error| {
-        let error: io::Error = error.into();
-        io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-    }
-}
-
-/// Swaps two entries of one file system in one durable step.
-pub fn exchange(one: &Path, other: &Path) -> io::Result<()> {
-    use rustix::fs::{CWD, RenameFlags, renameat_with};
-    renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).map_err(at(other))?;
-    tree::sync(other.parent().unwrap_or(other))
-}

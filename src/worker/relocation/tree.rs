@@ -3,14 +3,17 @@
 //! A root must not be a symbolic link, and nothing may write to a tree while it is copied.
 
 use crate::{at, if_found};
+use coracle_host::exchange::sync;
 use coracle_host::{walk, walk_error};
-use rustix::fs::{self as calls, AtFlags, CWD, FileType, Mode, SeekFrom, Timespec, Timestamps};
+use rustix::fs::{
+    self as calls, AtFlags, CWD, FileType, Mode, OpenOptionsExt, SeekFrom, Timespec, Timestamps,
+};
 use rustix::io::Errno;
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -97,11 +100,6 @@ pub fn copy(from: &Path, to: &Path, progress: Progress<'_>) -> io::Result<()> {
         }
     }
     sync(to)
-}
-
-/// Makes all writes to the file system of `path` durable.
-pub fn sync(path: &Path) -> io::Result<()> {
-    calls::syncfs(File::open(path).map_err(at(path))?).map_err(at(path))
 }
 
 fn copy_entry(entry: &Entry, buffer: &mut [u8], progress: Progress<'_>) -> io::Result<()> {

@@ -18,8 +18,7 @@ mod protocol;
 
 pub use helper::{VERB as HELPER_VERB, main as helper_main};
 pub use manager::{
-    Config, Finding, GrowthError, RecoverError, StoredCopy, Volumes, recover_here, set_condition,
-    stored_copies,
+    Config, GrowthError, RecoverError, StoredCopy, Volumes, recover_here, stored_copies,
 };
 pub use process::{VERB as PROCESS_VERB, main as process_main};
 pub use protocol::fuzz_messages;

@@ -4,6 +4,7 @@ use super::host;
 use super::up::{log_to_stderr, node_args};
 use anyhow::Context;
 use coracle_kubectl::Outcome;
+use coracle_verbs::confirm;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -80,5 +81,5 @@ fn confirm(data_dir: &Path) -> Result<(), anyhow::Error> {
          only they had is lost. If they return, they give up their stores and follow this one.",
         data_dir.display()
     );
-    super::confirm::ask(&warning, "--yes")
+    confirm::ask(&warning, "--yes")
 }

@@ -2,8 +2,9 @@
 //! comment at the end of a line for a part of the value.
 
 use super::up::config_file;
-use crate::{Cli, switches};
+use crate::Cli;
 use clap::{CommandFactory, Parser};
+use coracle_verbs::switches;
 use std::ffi::OsString;
 
 /// Below the root directory.

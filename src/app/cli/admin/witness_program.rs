@@ -8,6 +8,9 @@ use super::{upgrade, witness};
 use clap::{Parser, Subcommand};
 use coracle_kubectl::print::output;
 use coracle_kubectl::{DATA_DIR, Outcome};
+use coracle_upgrade::stamp::own_version;
+use coracle_verbs::command_line::print_usage;
+use coracle_verbs::version::client_version;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -51,7 +54,7 @@ pub fn main() -> ExitCode {
     }
     let small = match WitnessProgram::try_parse_from(std::env::args_os()) {
         Ok(small) => small,
-        Err(error) => return crate::print_usage(&error),
+        Err(error) => return print_usage(&error),
     };
     small.secrets_key.apply();
     let outcome = dispatch(small);
@@ -75,7 +78,7 @@ fn dispatch(small: WitnessProgram) -> Outcome {
             .build()?
             .block_on(upgrade::run(args, small.data_dir)),
         Verb::Version(_) => {
-            println!("{}", crate::version::client_version());
+            println!("{}", client_version(&own_version().to_string()));
             Ok(ExitCode::SUCCESS)
         }
     }

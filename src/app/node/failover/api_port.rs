@@ -1,7 +1,7 @@
 //! Notices a firewall in front of the API's port, which pings do not show. Each server with `--api-address` has the others
 //! connect to it. If they cannot, it reports that, and hands the address to a standby whose port is open.
 
-use super::{API_SERVICE, NAMESPACE};
+use super::NAMESPACE;
 use crate::membership::server_discovery::servers;
 use coracle_client::{Client, ClientError, PatchType};
 use coracle_mesh::rpc::{self, Message, Router};
@@ -10,6 +10,7 @@ use coracle_network::reachability::is_on_lan;
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
 use coracle_records::annotations::{ANNOUNCED_BY, STANDBYS};
+use coracle_records::node::API_SERVICE;
 use k8s_openapi::api::core::v1::{Node, Service};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -15,6 +15,7 @@ use coracle_network::reachability::{
 };
 use coracle_raft::MembershipControl;
 use coracle_records::annotations::{API_ADDRESS_CLASS, FAILED_REASON, FAILOVER};
+use coracle_records::node::API_SERVICE;
 use futures::StreamExt;
 use futures::future::join_all;
 use http::Method;
@@ -27,8 +28,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const NAMESPACE: &str = "kube-system";
 const SETTINGS: &str = "coracle-failover";
-/// The Service in `kube-system` that has the address of `--api-address`.
-pub const API_SERVICE: &str = "coracle-api";
 /// The silence after which a node has failed: longer than a reconnection of Wi-Fi or the renegotiation of a link.
 const FAILED_AFTER: Duration = Duration::from_secs(8);
 /// The same for the process of a board that answers. Its containers still run, and a slow board takes this long to start

@@ -1,6 +1,6 @@
 //! Changes of the names in the record. No I/O.
 
-use coracle_image::Reference;
+use coracle_oci::Reference;
 use coracle_records::imported_images::{
     Cause, ImportedImage, Name, NameState, Record, ReportedImage, Shortage,
 };

@@ -1,9 +1,10 @@
 //! Lets the leader carry through the restore of the whole cluster.
 
+use crate::Node;
 use crate::membership::removal::NodeRemover;
-use crate::{KEY_ANNOTATION, Node};
 use anyhow::Context;
 use coracle_mesh::{Mesh, PeerId};
+use coracle_records::node::KEY_ANNOTATION;
 use coracle_restores::cluster::{self, Server};
 use coracle_restores::objects::annotation;
 use futures::future::BoxFuture;

@@ -1,8 +1,7 @@
 //! A server's decision on join requests: checks the token and the node's name.
 
 use super::removal::RemovedNodesList;
-use super::token_revocation;
-use super::{CLUSTER_CIDR, GENERATION, OVERLAY, POD_CIDR, SERVICE_CIDR};
+use super::{CLUSTER_CIDR, GENERATION, OVERLAY, POD_CIDR, SERVICE_CIDR, token_revocation};
 use crate::network::pod_networks;
 use crate::network::ranges::ClusterRanges;
 use crate::pki::kubeconfig::API_NAMES;
@@ -14,6 +13,7 @@ use coracle_mesh::{Mesh, PeerId, Reason, Refusal, Role};
 use coracle_network::overlay::Mode;
 use coracle_object::names::check_subdomain;
 use coracle_records::join_token::{JoinToken, NAMESPACE};
+use coracle_records::node::KEY_ANNOTATION;
 use futures::future::{BoxFuture, FutureExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Secret};
@@ -32,11 +32,6 @@ pub const SHARED_KEYS: [&str; 5] = [
     AUTHORITY_FILES[3],
     "service-accounts.key",
 ];
-/// The node's ID, which is the key by which other nodes reach it.
-/// - On: Node
-/// - Set by: That node
-/// - Section: Names that Coracle sets
-pub const KEY_ANNOTATION: &str = "coracle.dev/key";
 /// Attempts to record a token's use despite concurrent joins.
 const ATTEMPTS_MAX: usize = 8;
 /// Time for a node that has joined to create its Node.
@@ -139,7 +134,7 @@ impl JoinPolicy {
             Err(error) => return Err(busy(&error)),
         };
         let mut token = JoinToken::read(&secret).ok_or_else(unknown)?;
-        let stored = coracle_mesh::join::StoredSecret(token.verifier);
+        let stored = coracle_records::join_token::proof::StoredSecret(token.verifier);
         if !claim.proves(&stored) {
             return Err(unknown());
         }

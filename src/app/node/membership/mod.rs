@@ -24,17 +24,19 @@ use cluster_config::ClusterConfig;
 use coracle_api::server::bootstrap::SERVICE_NETWORK;
 use coracle_host::{DirectoryLock, lock_directory};
 use coracle_mesh::identity::{
-    Authority, NodeIdentity, NodeSubject, certificates, fingerprint, install_keys, pki_dir,
-    write_private,
+    Authority, NodeIdentity, NodeSubject, install_keys, pki_dir, write_private,
 };
-use coracle_mesh::join::{JoinConfig, JoinError, JoinRequest, Token, join};
+use coracle_mesh::join::{JoinConfig, JoinError, JoinRequest, join};
 use coracle_mesh::rpc::Router;
-use coracle_mesh::{BookEntry, Config, Limits, Mesh, MeshIdentity, PeerId, Service, TimeFloor};
-use coracle_mesh::{Reason, Role};
+use coracle_mesh::{
+    BookEntry, Config, Limits, Mesh, MeshIdentity, PeerId, Reason, Role, Service, TimeFloor,
+};
 use coracle_network::PodCidr;
 use coracle_network::host_network::HostNetwork;
 use coracle_network::overlay::Mode;
 use coracle_profile::StoreProfile;
+use coracle_records::join_token::text::Token;
+use coracle_tls::certificate::{certificates, fingerprint};
 use member_record::MemberRecord;
 use removal::RemovedNodesList;
 use server_name::ServerName;

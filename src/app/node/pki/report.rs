@@ -1,15 +1,14 @@
 //! `/coracle/certificates`: lists certificates with signer and expiry, and rotates the authority.
 
 use super::{RotationError, finish_rotation, rotate};
-use crate::membership::join_policy::KEY_ANNOTATION;
 use axum::body::Body;
 use coracle_api::status::{ApiError, json_response};
 use coracle_client::{Client, ListParams};
-use coracle_mesh::identity::{
-    Authority, NodeIdentity, certificates, fingerprint, is_signed_by, not_after, read_facts_pem,
-};
+use coracle_mesh::identity::{Authority, NodeIdentity, is_signed_by, not_after, read_facts_pem};
 use coracle_mesh::rpc::{self, Message, Router};
 use coracle_mesh::{Mesh, Path, PeerId, Service};
+use coracle_records::node::KEY_ANNOTATION;
+use coracle_tls::certificate::{certificates, fingerprint};
 use data_encoding::HEXLOWER;
 use futures::future::join_all;
 use http::{Method, Response, Uri};

@@ -1,6 +1,7 @@
 //! Decides whether a path needs a disk that is not mounted. The data directory, pods' volumes and snapshots all ask here.
 
 mod device;
+pub mod mount_points;
 mod mounting;
 
 pub use device::BlockDevice;

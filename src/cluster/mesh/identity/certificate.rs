@@ -3,11 +3,11 @@
 use super::IdentityError;
 use crate::identity::peer::{Peer, PeerId};
 use crate::identity::time_floor::UnixSeconds;
+use coracle_tls::certificate::certificates;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
-use sha2::{Digest, Sha256};
 use std::time::Duration;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
@@ -115,12 +115,6 @@ pub fn read_facts(certificate: &CertificateDer<'_>) -> Result<CertificateFacts, 
     })
 }
 
-/// SHA-256 of a certificate's SubjectPublicKeyInfo: join tokens pin the authority with it.
-pub fn fingerprint(certificate: &CertificateDer<'_>) -> Option<[u8; 32]> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    Some(Sha256::digest(parsed.public_key().raw).into())
-}
-
 /// Whether the first certificate of a PEM text is signed by the first one of another, regardless of expiry.
 pub fn is_signed_by(certificate_pem: &str, authority_pem: &str) -> bool {
     let first = |pem: &str| {
@@ -189,11 +183,4 @@ pub fn is_trusted(chain: &[CertificateDer<'_>], trusted_pem: &str) -> bool {
 pub fn is_authority(certificate: &[u8]) -> Option<bool> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Some(parsed.is_ca())
-}
-
-/// All certificates of a PEM text, in order.
-pub fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    CertificateDer::pem_slice_iter(pem.as_bytes())
-        .collect::<Result<_, _>>()
-        .map_err(|error| error.to_string())
 }

@@ -22,10 +22,9 @@ pub mod token_keys;
 pub use authority::{
     AUTHORITY_FILES, ApprovedUsage, Authority, FRONT_PROXY, NODE_VALIDITY_SECONDS, NodeSubject,
 };
-pub use certificate::certificates;
 pub use certificate::{
-    CertificateFacts, CertificateSubject, fingerprint, has_authority_key_id, is_authority,
-    is_signed_by, is_trusted, members, not_after, read_facts, read_subject,
+    CertificateFacts, CertificateSubject, has_authority_key_id, is_authority, is_signed_by,
+    is_trusted, members, not_after, read_facts, read_subject,
 };
 pub use files::{Credential, write_private};
 pub use key_files::{KeyFiles, collect_keys, install_keys};

@@ -1,11 +1,12 @@
 //! A node's identity on disk: its permanent key, its certificate for a year, and the authorities it trusts.
 
+use super::IdentityError;
 use super::authority::NODE_VALIDITY_SECONDS;
-use super::certificate::{CertificateFacts, certificates, read_facts};
+use super::certificate::{CertificateFacts, read_facts};
 use super::files::{Credential, make_private_directory, read_text, write_private};
-use super::{IdentityError, fingerprint};
 use crate::identity::peer::PeerId;
 use crate::identity::time_floor::UnixSeconds;
+use coracle_tls::certificate::{certificates, fingerprint};
 use rcgen::{CertificateParams, KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Messages signed with the authority's key: any node can verify them without asking a server, whatever its clock shows.
 
-use super::certificate::certificates;
+use coracle_tls::certificate::certificates;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 
 /// The signed message. The key also signs certificates; those begin with another byte, so neither can stand for the other.

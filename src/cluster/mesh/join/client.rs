@@ -2,21 +2,19 @@
 
 use super::discovery::find_servers;
 use super::messages::{JoinRequest, JoinResponse, ProvenRequest};
-use super::proof::{Binding, prove};
 use super::server::{ANSWER_TIMEOUT, REQUEST_BYTES_MAX, keying_material};
-use super::token::Token;
+use crate::identity::IdentityError;
 use crate::identity::time_floor::TimeFloor;
 use crate::identity::tls::join_client;
-use crate::identity::{IdentityError, certificates, fingerprint};
-use crate::transport::endpoint::certificate_of;
-use crate::transport::endpoint::{MeshTransport, transport};
-use crate::transport::frames::FrameError;
-use crate::transport::frames::read_head;
-use crate::transport::frames::read_message;
+use crate::transport::endpoint::{MeshTransport, certificate_of, transport};
+use crate::transport::frames::{FrameError, read_head, read_message};
 use crate::transport::limits::Limits;
 use crate::transport::socket::MeshSocket;
 use crate::wire::{CloseCode, Kind, Refusal, VERSIONS, with_prefix};
+use coracle_records::join_token::proof::{Binding, prove};
+use coracle_records::join_token::text::Token;
 use coracle_records::skew::OWN_RELEASE;
+use coracle_tls::certificate::{certificates, fingerprint};
 use quinn::{ClientConfig, Connection, Endpoint, EndpointConfig, Runtime, TokioRuntime};
 use std::collections::VecDeque;
 use std::io;

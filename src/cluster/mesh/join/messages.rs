@@ -1,10 +1,10 @@
 //! The messages of a join.
 
-use super::proof::Proof;
 use crate::identity::KeyFiles;
 use crate::identity::peer::PeerId;
 use crate::identity::role::Role;
 use crate::identity::time_floor::UnixSeconds;
+use coracle_records::join_token::proof::Proof;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 

@@ -8,13 +8,9 @@
 mod client;
 pub(super) mod discovery;
 mod messages;
-mod proof;
 mod server;
-mod token;
 
 pub use client::{JoinConfig, JoinError, join};
 pub use messages::{JoinRequest, JoinResponse, MemberAddresses};
-pub use proof::StoredSecret;
 pub(super) use server::{ANSWER_TIMEOUT, read_request};
 pub use server::{JoinAuthority, JoinClaim, decode_request};
-pub use token::{Token, TokenError};

@@ -1,10 +1,10 @@
 //! The server side of a join: reads the request, and defines who decides on it.
 
 use super::messages::{JoinRequest, JoinResponse, ProvenRequest};
-use super::proof::{Binding, Proof, StoredSecret};
 use crate::identity::peer::PeerId;
 use crate::transport::socket::canonical;
 use crate::wire::{PREFIX_BYTES, Reason, Refusal, VERSIONS, WireError, read_prefix};
+use coracle_records::join_token::proof::{Binding, Proof, StoredSecret};
 use coracle_records::skew::{self, SkewError};
 use futures::future::BoxFuture;
 use quinn::{Connection, RecvStream};

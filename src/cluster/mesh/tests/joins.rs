@@ -6,9 +6,11 @@ use crate::identity::time_floor::{EPOCH_SECONDS, TimeFloor};
 use crate::identity::{NodeIdentity, NodeSubject};
 use crate::join::{
     JoinAuthority, JoinClaim, JoinConfig, JoinError, JoinRequest, JoinResponse, MemberAddresses,
-    StoredSecret, Token, join,
+    join,
 };
 use crate::{Config, Mesh, MeshIdentity, Reason, Refusal};
+use coracle_records::join_token::proof::StoredSecret;
+use coracle_records::join_token::text::Token;
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

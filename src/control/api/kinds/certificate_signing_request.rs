@@ -5,10 +5,11 @@ use super::fields::{keep_all_but_status, keep_status, set_or_remove};
 use super::{FieldError, Strategy, Subresource, metadata};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coracle_mesh::identity::{CertificateRequest, certificates};
+use coracle_mesh::identity::CertificateRequest;
 use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_object::names;
 use coracle_schema::openapi::KEY_USAGES;
+use coracle_tls::certificate::certificates;
 use serde_json::{Value, json};
 use std::collections::HashSet;
 

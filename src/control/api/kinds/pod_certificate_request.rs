@@ -7,9 +7,10 @@ use super::fields::{set_default, set_or_remove};
 use super::{FieldError, Strategy, Subresource, metadata, status};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coracle_mesh::identity::{CertificateRequest, certificates};
+use coracle_mesh::identity::CertificateRequest;
 use coracle_object::json_fields::{FieldsMut, integer, list, map, present, text};
 use coracle_object::names;
+use coracle_tls::certificate::certificates;
 use serde_json::{Value, json};
 
 const SECONDS_DEFAULT: i64 = 24 * 3600;

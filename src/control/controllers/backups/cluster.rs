@@ -3,13 +3,16 @@
 //! Invariants: a damaged order changes nothing. A schedule outlasts the replacement of its claim. It may create its repository
 //! only until it has stored a backup, and a new place gets a new schedule.
 
-use super::jobs::{MAY_CREATE, Repository, set_variable, use_secret};
-use super::schedule::{Schedule, annotation};
-use super::{apply_settings, delete, order, runs, served_claim, settings_of};
+use super::schedule::Schedule;
+use super::{delete, order, runs};
 use crate::action::{Action, Plan, Target};
 use crate::cluster_state::{Change, ClusterState, Key, ObjectId, key};
 use crate::runner::Controller;
 use crate::{owner_references, root_ca};
+use coracle_backup_jobs::jobs::{MAY_CREATE, Repository, set_variable, use_secret};
+use coracle_backup_jobs::schedule::{annotation, served_claim};
+use coracle_backup_jobs::settings;
+use coracle_backup_jobs::settings::{apply_settings, settings_of};
 use coracle_object::cron::Cron;
 use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_object::storage::CLAIM_NAMESPACE;
@@ -234,7 +237,7 @@ impl<'a> Wanted<'a> {
             annotations.set(BACKUP_RUN, runs::skipped(self.order).to_string());
         }
 
-        let mut object = super::cron_job(&self.settings, &claim, &self.repository);
+        let mut object = settings::cron_job(&self.settings, &claim, &self.repository);
         object.set(
             "metadata",
             json!({"name": name, "namespace": NAMESPACE, "annotations": annotations}),

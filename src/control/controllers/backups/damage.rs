@@ -2,13 +2,11 @@
 //!
 //! The mark outlasts the Job that has found the damage, because the next one reads another part, and may find nothing.
 
-use super::schedule::{Schedule, annotation, exit_code, has_saved, revision, variable_of};
-use super::settings::READ_BACK;
+use super::schedule::{Schedule, exit_code, has_saved, revision, variable_of};
+use coracle_backup_jobs::schedule::{DAMAGE_FOUND_BY, annotation};
+use coracle_backup_jobs::settings::READ_BACK;
 use coracle_records::claim_backup::{BACKUP_DAMAGED, EXIT_DAMAGED};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-
-/// The variable with the mark that the schedule had when the Job was made. So an earlier check cannot end a later mark.
-pub const DAMAGE_FOUND_BY: &str = "DAMAGE_FOUND_BY";
 
 pub struct Damage<'a> {
     /// The value that [`BACKUP_DAMAGED`] should have.

@@ -7,35 +7,22 @@
 //! claim from moving or being deleted. Jobs are ordered by their revisions, never by a clock. A new generation waits for the next
 //! scheduled time.
 
-mod binds;
 mod cluster;
 #[cfg(test)]
 mod cluster_tests;
-mod coverage;
 mod damage;
 mod identity;
-mod jobs;
 mod order;
 mod runs;
 mod schedule;
-mod settings;
 #[cfg(test)]
 mod tests;
 mod turns;
 
-pub use binds::{BIND_VOLUME_PREFIX, with_trusted_binds};
 pub(crate) use cluster::{ClusterSchedules, SECRET_LABEL};
-pub use coverage::lacking_mounts;
-pub use identity::{cluster_tag, lags_behind, lineage};
-pub use jobs::{
-    Repository, claim_volume, container, inspection_job, job_spec, set_text, set_variable, variable,
-};
+use coracle_backup_jobs::schedule::{annotation, served_claim};
 pub(crate) use runs::awaits_record;
-pub use schedule::{
-    CLUSTER, LEFT_OUT, LINEAGE, VOLUME, annotation, current_job_spec, nodes_with_data,
-};
 pub(crate) use schedule::{exit_code, revision, takes_turns};
-pub use settings::{apply_settings, cron_job, settings_of};
 pub(crate) use turns::BackupTurns;
 
 use crate::action::{Action, Plan, Target};
@@ -60,7 +47,6 @@ use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use schedule::Schedule;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -167,11 +153,6 @@ fn abilities(node: &Node) -> (&str, Option<&Vec<String>>) {
 
 pub(crate) fn is_schedule(cron_job: &CronJob) -> bool {
     annotation(&cron_job.metadata, BACKUP_OF).is_some()
-}
-
-/// Namespace and name of the claim that a CronJob backs up.
-pub fn served_claim(cron_job: &ObjectMeta) -> Option<(&str, &str)> {
-    Some((claim_namespace(cron_job), annotation(cron_job, BACKUP_OF)?))
 }
 
 /// The CronJob that backs up a claim, without its `PodSpec`. Its own comes before the cluster's.

@@ -1,13 +1,14 @@
 //! The backups that are due apart from a schedule's times: those that `Order::run` asks for, and a new claim's first one.
 
 use super::cluster::is_the_clusters;
-use super::schedule::{Schedule, annotation, created, revision};
+use super::schedule::{Schedule, revision};
 use super::{delete, order, resumed};
 use crate::action::{Action, Target};
 use crate::clock;
 use crate::cluster_state::ClusterState;
 use crate::cron_job::SCHEDULED_ANNOTATION;
 use crate::job::end_condition;
+use coracle_backup_jobs::schedule::{annotation, created};
 use coracle_records::backup_run::{BACKUP_RUN, LastRun, Outcome};
 use coracle_records::cluster_backup::Order;
 use jiff::Timestamp;

@@ -1,47 +1,33 @@
 //! A CronJob that backs up a claim: the template that it should have, and why it waits.
 
 use super::cluster::is_the_clusters;
-use super::damage::DAMAGE_FOUND_BY;
 use super::identity::Identity;
-use super::jobs::{
-    MAY_CREATE, Repository, remove_variable, set_text, set_variable, update_scripts, variable,
-};
-use super::settings::settings_of;
 use crate::cluster_state::{ClusterState, key};
 use crate::job::end_condition;
 use crate::node::readiness;
+use coracle_backup_jobs::binds::with_trusted_binds;
+use coracle_backup_jobs::coverage;
+use coracle_backup_jobs::jobs::{
+    MAY_CREATE, Repository, remove_variable, set_text, set_variable, variable,
+};
+use coracle_backup_jobs::schedule::{
+    CLUSTER, LEFT_OUT, LINEAGE, UNCONFIRMED, VOLUME, annotation, bound_volume, created,
+    current_job_spec, is_filled, last_success, nodes_with_data,
+};
 use coracle_client::reasons::job::final_exit_code;
-use coracle_object::json_fields::list;
 use coracle_object::storage::{CLAIM_NAMESPACE_FEATURE, claim_namespace};
 use coracle_records::claim_backup::{
-    BACKUP_DAMAGED, BACKUP_INHERITED_FROM, BACKUP_OF, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_FORKED,
-    EXIT_LACKS_MOUNTS, EXIT_NEW_VOLUME, EXIT_SAME_DISK, EXIT_UNCONFIRMED, FILLED_VOLUME,
-    PAUSING_CONTAINER, Wait,
+    BACKUP_INHERITED_FROM, BACKUP_OF, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_FORKED,
+    EXIT_LACKS_MOUNTS, EXIT_NEW_VOLUME, EXIT_SAME_DISK, EXIT_UNCONFIRMED, PAUSING_CONTAINER, Wait,
 };
 use coracle_records::compose::PROJECT;
-use coracle_replication::Record;
-use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 
-/// The variable that names the PersistentVolume which a Job is meant for.
-pub const VOLUME: &str = "VOLUME";
-/// The variable that names the cluster and its generation.
-pub const CLUSTER: &str = "CLUSTER";
-/// The variable that names the generations whose branches count.
-pub const LINEAGE: &str = "LINEAGE";
-/// The variable that names the writable mounts which a backup lacks.
-pub const LEFT_OUT: &str = "LEFT_OUT";
-pub const UNCONFIRMED: &str = "UNCONFIRMED";
 /// Version 0.4.0 has stored it in templates and Jobs.
 const MAY_BRANCH: &str = "MAY_BRANCH";
-const VOLUME_ORIGIN: &str = "VOLUME_ORIGIN";
-const CLASS: &str = "CLASS";
-const BACKED_UP: &str = "backed-up";
-pub const HOST_LABEL: &str = "kubernetes.io/hostname";
 
 pub struct Schedule<'a> {
     state: &'a ClusterState,
@@ -51,7 +37,7 @@ pub struct Schedule<'a> {
     /// `None`: it is missing, or is being deleted.
     pub claim: Option<&'a PersistentVolumeClaim>,
     pub volume: Option<&'a PersistentVolume>,
-    /// See [`super::lacking_mounts`].
+    /// See [`coracle_backup_jobs::coverage::lacking_mounts`].
     pub lacking_mounts: Option<String>,
 }
 
@@ -262,7 +248,7 @@ fn as_trusted<'a>(
     let (name, _) = key(&claim.metadata);
     let namespace = state.namespaces.get(&(String::new(), name));
     let namespace = namespace.map(|namespace| &namespace.metadata);
-    Cow::Owned(super::with_trusted_binds(claim, namespace))
+    Cow::Owned(with_trusted_binds(claim, namespace))
 }
 
 fn lacking_mounts(state: &ClusterState, claim: &PersistentVolumeClaim) -> Option<String> {
@@ -277,7 +263,8 @@ fn lacking_mounts(state: &ClusterState, claim: &PersistentVolumeClaim) -> Option
     let namespace = state.namespaces.get(&(String::new(), name.clone()));
     let namespace = namespace.map(|namespace| json!({"metadata": namespace.metadata}));
 
-    let mounts = super::lacking_mounts(&json!(claim), &namespace.unwrap_or_default(), &deployments);
+    let mounts =
+        coverage::lacking_mounts(&json!(claim), &namespace.unwrap_or_default(), &deployments);
     (!mounts.is_empty()).then_some(mounts)
 }
 
@@ -289,77 +276,9 @@ fn declares(node: &Node, name: &str) -> bool {
     features.flatten().any(|feature| feature == name)
 }
 
-/// The `spec` for a Job of this schedule that starts now.
-pub fn current_job_spec(cron_job: &CronJob, claim: &PersistentVolumeClaim) -> Value {
-    let mut spec = json!(cron_job.spec.job_template.spec);
-    update_scripts(&mut spec);
-    super::binds::mount(&mut spec, claim);
-    // Only the last step has these arguments.
-    let options = list(&spec, "/template/spec/containers/0/args").iter();
-    let retention = options
-        .filter_map(Value::as_str)
-        .collect::<Vec<_>>()
-        .join(" ");
-    set_variable(&mut spec, "RETENTION", &retention);
-    set_variable(&mut spec, "SETTINGS", &settings_of(&json!(cron_job)).tag());
-    match annotation(&cron_job.metadata, BACKUP_DAMAGED) {
-        Some(job) => set_variable(&mut spec, DAMAGE_FOUND_BY, job),
-        None => remove_variable(&mut spec, DAMAGE_FOUND_BY),
-    }
-    let class = claim
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.storage_class_name.as_deref());
-    match class.filter(|class| !class.is_empty()) {
-        Some(class) => set_variable(&mut spec, CLASS, class),
-        None => remove_variable(&mut spec, CLASS),
-    }
-    let Some(volume) = bound_volume(claim) else {
-        return spec;
-    };
-
-    // `BACKED_UP` vouches for backups that name no volume. A template that has named a volume
-    // needs no dates for that.
-    let origin = match (variable(&spec, VOLUME), last_success(cron_job)) {
-        _ if is_filled(claim) => "filled",
-        (Some(known), _)
-            if known == volume && variable(&spec, VOLUME_ORIGIN) == Some(BACKED_UP) =>
-        {
-            BACKED_UP
-        }
-        (None, Some(success)) if created(&claim.metadata) <= Some(success) => BACKED_UP,
-        _ => "unknown",
-    };
-    set_variable(&mut spec, VOLUME, volume);
-    set_variable(&mut spec, VOLUME_ORIGIN, origin);
-    spec
-}
-
-/// The nodes that have the volume's data, with a replicated volume's primary first. `None`: it is not tied to nodes.
-pub fn nodes_with_data(volume: &PersistentVolume) -> Option<Vec<String>> {
-    if let Some(Ok(record)) = Record::of(volume) {
-        let mut nodes: Vec<String> = record.current().map(str::to_owned).collect();
-        nodes.sort_by_key(|node| *node != record.primary);
-        return Some(nodes);
-    }
-
-    let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
-    let mut nodes = Vec::new();
-    for term in &affinity.required.as_ref()?.node_selector_terms {
-        let mut expressions = term.match_expressions.iter().flatten();
-        let hosts = expressions.find(|rule| rule.key == HOST_LABEL && rule.operator == "In")?;
-        nodes.extend(hosts.values.iter().flatten().cloned());
-    }
-    Some(nodes)
-}
-
 /// The exit code for which a Job has failed without another try.
 pub fn exit_code(job: &Job) -> Option<i32> {
     final_exit_code(end_condition(job)?.message.as_deref()?)
-}
-
-pub fn annotation<'a>(metadata: &'a ObjectMeta, name: &str) -> Option<&'a str> {
-    metadata.annotations.as_ref()?.get(name).map(String::as_str)
 }
 
 /// Orders finished Jobs whatever the clock did, because a Job's end is its last write.
@@ -378,22 +297,4 @@ pub fn variable_of<'a>(job: &'a Job, name: &str) -> Option<&'a str> {
     let mut variables = pod.containers.first()?.env.iter().flatten();
     let variable = variables.find(|variable| variable.name == name)?;
     variable.value.as_deref()
-}
-
-fn bound_volume(claim: &PersistentVolumeClaim) -> Option<&str> {
-    let is_bound = claim.status.as_ref()?.phase.as_deref() == Some("Bound");
-    let name = claim.spec.as_ref()?.volume_name.as_deref();
-    name.filter(|_| is_bound)
-}
-
-fn is_filled(claim: &PersistentVolumeClaim) -> bool {
-    annotation(&claim.metadata, FILLED_VOLUME).is_some_and(|name| bound_volume(claim) == Some(name))
-}
-
-pub fn created(metadata: &ObjectMeta) -> Option<Timestamp> {
-    Some(metadata.creation_timestamp.as_ref()?.0)
-}
-
-pub fn last_success(cron_job: &CronJob) -> Option<Timestamp> {
-    Some(cron_job.status.as_ref()?.last_successful_time.as_ref()?.0)
 }

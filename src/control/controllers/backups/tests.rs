@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::cron_job::CronJobs;
-use crate::migration::backup_jobs::UNMARKED_SCRIPTS;
 use crate::storage::ReplicatedVolumes;
+use coracle_backup_jobs::migration::UNMARKED_SCRIPTS;
+use coracle_backup_jobs::settings::READ_BACK;
 use coracle_object::json_fields::{list, text};
 use coracle_records::claim_backup::{BACKUP_INHERITED_FROM, EXIT_DAMAGED, FILLED_VOLUME};
 use coracle_records::generation;
@@ -288,7 +289,7 @@ fn only_a_later_check_of_all_data_ends_the_damage() {
     ] {
         let mut site = Site::new();
         let template = &mut site.cron_job["spec"]["jobTemplate"]["spec"];
-        set_variable(template, settings::READ_BACK, amount);
+        set_variable(template, READ_BACK, amount);
         site.succeed();
         site.cron_job["metadata"]["annotations"][BACKUP_DAMAGED] = json!("job");
         site.settle();

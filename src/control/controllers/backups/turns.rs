@@ -4,11 +4,8 @@
 //! So does one that takes very long, but only one: after that `coracle status` reports the others as overdue.
 
 use super::cluster::is_the_clusters;
-use super::jobs::set_variable;
-use super::schedule::{
-    HOST_LABEL, annotation, created, exit_code, jobs_of, last_success, nodes_with_data, variable_of,
-};
-use super::{HELD_RECHECK, is_backup, is_held, order, runs, served_claim, takes_turns};
+use super::schedule::{exit_code, jobs_of, variable_of};
+use super::{HELD_RECHECK, is_backup, is_held, order, runs, takes_turns};
 use crate::action::{Action, Plan, Target};
 use crate::clock;
 use crate::cluster_state::{Change, ClusterState, Key, PackedCronJob, PodView, key};
@@ -16,6 +13,10 @@ use crate::cron_job::{CronJobs, create_job, job_from_template};
 use crate::job::end_condition;
 use crate::runner::Controller;
 use crate::storage::{pods_with_claims_in, uses_claim};
+use coracle_backup_jobs::jobs::set_variable;
+use coracle_backup_jobs::schedule::{
+    HOST_LABEL, annotation, created, last_success, nodes_with_data, served_claim,
+};
 use coracle_client::recorder::Kind;
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::backup_run::{BACKUP_RUN, LastRun, Outcome};

@@ -1,8 +1,8 @@
 //! Merges the informers of all kinds into one stream.
 
 use super::ObjectChange;
-use super::ownership_graph::{Meta, Resource};
-use crate::discovery::{self, Discovery};
+use super::ownership_graph::Meta;
+use coracle_client::discovery::{self, Discovery, Resource};
 use coracle_client::informer::{Event, Scope, informer, informer_at};
 use coracle_client::{Client, object_path};
 use futures::StreamExt;

@@ -101,9 +101,9 @@ macro_rules! cluster_state {
         pub enum ObjectChange {
             $($variant(Event<$kind>),)*
             /// The kinds in the ownership graph.
-            Kinds(Vec<Arc<ownership_graph::Resource>>),
+            Kinds(Vec<Arc<coracle_client::discovery::Resource>>),
             /// Metadata of an object of such a kind.
-            Meta(Arc<ownership_graph::Resource>, Event<ownership_graph::Meta>),
+            Meta(Arc<coracle_client::discovery::Resource>, Event<ownership_graph::Meta>),
             /// Resource usage of pods in namespaces with autoscalers.
             Usage(pod_usage::Measured),
             /// The nodes' leases.

@@ -5,6 +5,7 @@
 //! whose deletion waits for others.
 
 use super::table::Key;
+use coracle_client::discovery::Resource;
 use coracle_client::informer::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize;
@@ -15,31 +16,6 @@ use std::sync::Arc;
 pub const FOREGROUND: &str = "foregroundDeletion";
 /// Finalizer: blocks the deletion of an owner until its dependents have dropped their owner references.
 pub const ORPHAN: &str = "orphan";
-
-/// A kind that can be listed and deleted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resource {
-    /// The version for requests: the one in which objects are stored, or else the preferred one.
-    pub api_version: String,
-    /// Whether that is the stored one. Others may need a webhook that converts objects.
-    pub is_stored_version: bool,
-    /// Every `apiVersion` that serves the kind.
-    pub served_versions: Vec<String>,
-    pub group: String,
-    pub version: String,
-    pub plural: String,
-    pub kind: String,
-    pub namespaced: bool,
-    /// An extension server has its objects.
-    pub is_aggregated: bool,
-}
-
-impl Resource {
-    /// Whether both are the same kind, perhaps in different versions.
-    pub fn is_same_kind(&self, other: &Resource) -> bool {
-        self.plural == other.plural && self.group == other.group
-    }
-}
 
 /// The fields decoded from each object.
 #[derive(Debug, Clone, Default, Deserialize)]

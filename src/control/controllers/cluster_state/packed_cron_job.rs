@@ -48,7 +48,8 @@ stands_in_for!(PackedCronJob, CronJob, rest.metadata);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backups::{Repository, cron_job};
+    use coracle_backup_jobs::jobs::Repository;
+    use coracle_backup_jobs::settings::cron_job;
     use coracle_records::backup_settings::Settings;
 
     #[test]

@@ -31,7 +31,8 @@ impl From<Deployment> for PackedDeployment {
     fn from(mut deployment: Deployment) -> PackedDeployment {
         let pods = deployment.spec.template.spec.take();
         let annotations = deployment.metadata.annotations.as_ref();
-        let stopped_for = annotations.and_then(|all| all.get(crate::replacement::STOPPED_FOR));
+        let stopped_for =
+            annotations.and_then(|all| all.get(coracle_records::replacement::STOPPED_FOR));
         PackedDeployment {
             stopped_for: stopped_for.map(|claim| claim.as_str().into()),
             replicas: deployment.spec.replicas,

@@ -12,13 +12,13 @@ mod stops;
 mod tests;
 
 use crate::action::{Action, Plan, Target};
-use crate::backups::annotation;
 use crate::cluster_state::{
     Change, ClusterState, Key, ObjectId, PackedDeployment, PackedReplicaSet, PodView, controller,
     key, labels,
 };
 use crate::node::readiness_changed;
 use crate::runner::Controller;
+use coracle_backup_jobs::schedule::annotation;
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::compose::{GATE, POD_OPTIONS, PROJECT, PodOptions};
 use coracle_records::compose_control::START_INTERVALS;

@@ -1,9 +1,9 @@
 //! Records the one-shots that have ended, so that no failover, eviction or rollback repeats them.
 
 use super::{replica_set, stops};
-use crate::backups::annotation;
 use crate::cluster_state::{ClusterState, PodView, controller};
 use crate::deployment::has_template;
+use coracle_backup_jobs::schedule::annotation;
 use coracle_records::compose::{Condition, PodOptions, Restart, SERVICE};
 use coracle_records::compose_control::Stop;
 use coracle_records::compose_runs::{

@@ -2,8 +2,8 @@
 
 use super::{is_gated, patch, stops};
 use crate::action::Action;
-use crate::backups::annotation;
 use crate::cluster_state::{ClusterState, PodView, controller, key};
+use coracle_backup_jobs::schedule::annotation;
 use coracle_records::compose::{PodOptions, SERVICE};
 use coracle_records::compose_control::Stop;
 use coracle_records::compose_runs::{RESTARTS_WITH, STARTED_AFTER};

@@ -190,7 +190,7 @@ fn a_new_pod_waits_for_those_of_a_deleted_service() {
 #[test]
 fn conditions_are_judged_on_current_pods() {
     let state = |state: Value| json!({"pod": {"status": {"containerStatuses": [{"name": "db", "state": state}]}}});
-    let restoring = json!({"annotations": {crate::replacement::STOPPED_FOR: "data"}});
+    let restoring = json!({"annotations": {coracle_records::replacement::STOPPED_FOR: "data"}});
     for (mut changes, expected) in [
         (json!({}), "started healthy"),
         (state(json!({"waiting": {}})), ""),

@@ -1,6 +1,7 @@
 //! Owners and dependents in all states, and the garbage collector's actions for them.
 use super::*;
-use crate::cluster_state::ownership_graph::{Meta, Resource};
+use crate::cluster_state::ownership_graph::Meta;
+use coracle_client::discovery::Resource;
 use coracle_client::informer::Event;
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
 //! Continues from the objects that earlier releases have stored.
 
-pub mod backup_jobs;
 pub mod canonical_template;
 pub mod replacement;

@@ -1,6 +1,6 @@
 //! Deletes the objects in a namespace, kind by kind, and counts what is left.
 
-use crate::cluster_state::ownership_graph::Resource;
+use coracle_client::discovery::Resource;
 use coracle_client::{Client, ClientError, encode_segment, object_path};
 use coracle_object::json_fields::{list, present, text};
 use futures::stream::{self, StreamExt};

@@ -12,11 +12,10 @@ mod contents;
 mod tests;
 
 use super::action::{Action, Plan};
-use super::cluster_state::ownership_graph::Resource;
 use super::cluster_state::{Change, ClusterState, Key, ObjectId};
-use super::discovery;
 use super::runner::Controller;
 use contents::RemainingContents;
+use coracle_client::discovery::{self, Resource};
 use coracle_client::{Client, ClientError};
 use coracle_object::json_fields::FieldsMut;
 use http::Method;

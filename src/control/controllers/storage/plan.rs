@@ -4,13 +4,12 @@ use super::deletion::missing_record;
 use super::replicated::has_copies_to_delete;
 use super::{pods_with_claims_in, uses_claim};
 use crate::action::{Action, Target};
-use crate::backups::nodes_with_data;
 use crate::clock;
 use crate::cluster_state::{ClusterState, Key};
+use coracle_backup_jobs::schedule::nodes_with_data;
 use coracle_client::reasons::refusal::{WAIT_FOR_FIRST_CONSUMER, missing_class_message};
 use coracle_client::recorder::Kind;
-use coracle_object::json_fields::FieldsMut;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{FieldsMut, text};
 use coracle_object::storage::{
     BIND_COMPLETED, BOUND_BY_CONTROLLER, CLAIM_FINALIZER, DEFAULT_CLASS, LOCAL_PATH_PROVISIONER,
     NO_PROVISIONER, PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA,

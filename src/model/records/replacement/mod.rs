@@ -213,3 +213,9 @@ impl Operation {
         Operation::parse(|key| config_map.get("data")?.get(key)?.as_str())
     }
 }
+
+/// The claim for which the workload was stopped. The leader scales it up again when the claim's replacement has ended.
+/// - On: Workload
+/// - Set by: The leader; editor
+/// - Section: Names that Coracle sets
+pub const STOPPED_FOR: &str = "coracle.dev/stopped-for";

@@ -1,8 +1,8 @@
 //! Decides when to upload, and how much to read back. Pure functions.
 
-use crate::files::CHUNK_BYTES;
 use coracle_host::back_off::exponential;
 use coracle_object::cron::Cron;
+use coracle_repository::files::CHUNK_BYTES;
 use jiff::Timestamp;
 use std::time::Duration;
 

@@ -1,8 +1,5 @@
 //! Reads what the uploader needs from this server's own store, and waits for its changes.
 
-use crate::Error;
-use crate::backend::FileId;
-use crate::chain::Identity;
 use coracle_object::json_fields::text;
 use coracle_object::storage::claim_namespace;
 use coracle_records::claim_backup::BACKUP_OF;
@@ -13,6 +10,7 @@ use coracle_records::cluster_restore::{self, Progress};
 use coracle_records::generation;
 use coracle_records::imported_images::{self, Record};
 use coracle_records::node::{is_ready, is_server};
+use coracle_repository::{Error, FileId, Identity};
 use coracle_store::{Key, Revision, Store, Stored};
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Node, Secret};

@@ -1,16 +1,16 @@
 //! One attempt: checks the repository, uploads the missing images and a snapshot, and prunes.
 
-use super::Server;
 use super::decide::samples;
 use super::orders::{Contents, Orders, is_ready_node};
-use super::problems;
-use crate::backend::{FileId, Folder};
-use crate::chain::{Retention, Snapshot, is_sound};
-use crate::error::blocking;
-use crate::{Error, Repository};
+use super::{Server, problems};
+use crate::snapshots::upload_state;
 use coracle_backups::retention::Policy;
 use coracle_records::cluster_backup::Report;
 use coracle_records::imported_images::{self, Record};
+use coracle_repository::backend::Folder;
+use coracle_repository::chain::{Retention, is_sound};
+use coracle_repository::error::blocking;
+use coracle_repository::{Error, FileId, Repository, Snapshot};
 use std::collections::BTreeSet;
 
 pub struct Upload<'a> {
@@ -128,7 +128,7 @@ impl Upload<'_> {
             let Server {
                 source, data_dir, ..
             } = self.server;
-            let (state, header) = repository.upload_state(source, data_dir).await?;
+            let (state, header) = upload_state(repository, source, data_dir).await?;
             let paths = self.server.config_paths.clone();
             let packing = repository.files.write_blob_from(move |out| paths.pack(out));
             let (config_files, packed) = packing.await?;

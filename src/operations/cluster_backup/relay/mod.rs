@@ -7,12 +7,12 @@ mod protocol;
 #[cfg(test)]
 mod tests;
 
-use crate::Error;
-use crate::backend::Remote;
 use crate::duty::read_access;
-use crate::error::blocking;
 use axum::body::Body;
 use coracle_records::cluster_backup::{Access, NAMESPACE, Route};
+use coracle_repository::Error;
+use coracle_repository::backend::Remote;
+use coracle_repository::error::blocking;
 use coracle_store::Store;
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -1,12 +1,12 @@
 //! The server's side of restic's REST protocol. <https://restic.readthedocs.io/en/stable/100_references.html#rest-backend>
 
 use super::Permits;
-use crate::Error;
-use crate::backend::{File, FileId, Folder, Listing, Operation, Outcome, Remote, Upload};
 use axum::body::Body;
 use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coracle_repository::backend::{File, Folder, Listing, Operation, Outcome, Remote, Upload};
+use coracle_repository::{Error, FileId};
 use futures::TryStreamExt;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, Method, Request, Response, StatusCode};

@@ -1,11 +1,11 @@
 //! The relay in front of a server that gives one answer, and notes its requests.
 
 use super::*;
-use crate::backend::FileId;
 use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_records::cluster_backup::RELAY_PATH;
+use coracle_repository::FileId;
 
 const NO_KEY: &str = "<Code>NoSuchKey</Code>";
 const NO_BUCKET: &str = "<Code>NoSuchBucket</Code>";

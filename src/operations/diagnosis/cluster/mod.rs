@@ -35,6 +35,7 @@ mod shared_limits;
 pub mod silences;
 pub mod sites;
 mod storage;
+pub mod stored_silences;
 mod summary;
 mod unhealthy_pods;
 mod volumes;

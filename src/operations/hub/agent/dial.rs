@@ -4,13 +4,15 @@ use super::LinkState;
 use super::retry::{Attempt, Cost};
 use crate::options::SiteSettings;
 use crate::protocol::{
-    self, ANSWER_TIMEOUT, CloseOnDrop, Hello, HubAddress, KEEP_ALIVE_SECONDS_MAX, Key, Refusal,
-    fingerprint_of, frames, tls,
+    self, ANSWER_TIMEOUT, CloseOnDrop, Hello, HubAddress, KEEP_ALIVE_SECONDS_MAX, Refusal, frames,
+    tls,
 };
-use crate::report::plain_text;
-use crate::rotation::Succession;
-use coracle_mesh::join::Token;
+use coracle_hub_api::Key;
+use coracle_hub_api::key::fingerprint_of;
+use coracle_hub_api::report::plain_text;
+use coracle_hub_api::succession::Succession;
 use coracle_mesh::transport::{MeshSocket, bind_udp, through_proxy, tunnel_alias};
+use coracle_records::join_token::text::Token;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;

@@ -7,14 +7,14 @@ mod standby;
 
 use crate::options::SiteSettings;
 use crate::protocol::stream::{self, Handler};
-use crate::protocol::{Key, OpenError, Refusal, Stream, StreamKind};
-use crate::report::Report;
+use crate::protocol::{OpenError, Refusal, Stream, StreamKind};
 use crate::rotation::Offer;
 use crate::servers::{self, Request, Servers, SingleServer};
-use crate::site::Access;
 use crate::{OnDrop, update};
 use coracle_client::token_bucket::TokenBucket;
 use coracle_host::back_off::with_jitter;
+use coracle_hub_api::report::Report;
+use coracle_hub_api::{Access, Key};
 use coracle_mesh::PeerId;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

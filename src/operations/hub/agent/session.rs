@@ -2,7 +2,6 @@
 
 use super::dial::Link;
 use super::{Agent, LinkState};
-use crate::clock::TimeSender;
 use crate::options::SiteSettings;
 use crate::protocol::frames::{self, FrameError};
 use crate::protocol::stream::{self, StreamLimits};
@@ -10,10 +9,12 @@ use crate::protocol::{
     ANSWER_TIMEOUT, CloseOnDrop, Hello, KEEP_ALIVE_SECONDS_MAX, OpenError, Origin, Refusal,
     SiteMessage, Standing, tls,
 };
-use crate::report::{ApplicationState, Report};
 use crate::rotation::Offer;
-use crate::{OnDrop, skew, update};
+use crate::{OnDrop, update};
 use coracle_client::token_bucket::Rate;
+use coracle_hub_api::clock::TimeSender;
+use coracle_hub_api::report::{ApplicationState, Report};
+use coracle_hub_api::skew;
 use coracle_object::names::check_label;
 use futures::future::OptionFuture;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream};
@@ -283,7 +284,7 @@ fn state_of(standing: &Standing) -> LinkState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::Verdict::{Unknown, Unwell, Well};
+    use coracle_hub_api::report::Verdict::{Unknown, Unwell, Well};
 
     #[test]
     fn the_end_of_being_well_does_not_wait_for_the_budget() {

@@ -6,51 +6,28 @@
 use super::ChannelServer;
 use super::messages::PeerRequest;
 use super::replica::{PeerError, ReplicaError};
-use crate::rollout::{RolloutState, StateError};
-use crate::{OpenError, Site};
+use crate::OpenError;
 use axum::body::Body;
 use coracle_api::status::{ApiError, ApiResult, json_response};
+use coracle_channel::channel::parse_hex;
+use coracle_channel::store::StoreError;
+use coracle_channel::{Blob, INDEX_BYTES_MAX};
+use coracle_hub_api::Site;
+use coracle_hub_api::publishing::{CHANNEL, Commit, FILES, Head, MISSING, PAUSE, RESUME};
+use coracle_hub_api::rollout::{RolloutState, StateError};
 use coracle_object::clock;
-use coracle_releases::channel::parse_hex;
-use coracle_releases::hub::{ChannelCopy, StoreError};
-use coracle_releases::{Blob, INDEX_BYTES_MAX};
+use coracle_releases::hub::ChannelCopy;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use http::{HeaderValue, Method, Request, Response, header};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// GET returns the [`Head`], and PUT takes a [`Commit`].
-pub const CHANNEL: &str = "/coracle/channel";
-/// POST takes a list of files, and returns those that must be uploaded.
-pub const MISSING: &str = "/coracle/channel/missing";
-/// GET and PUT, followed by `SHA256/BYTES`.
-pub const FILES: &str = "/coracle/channel/files/";
-pub const PAUSE: &str = "/coracle/channel/pause";
-pub const RESUME: &str = "/coracle/channel/resume";
-
 /// A large copy in `--hub-channel` takes longer to verify, and is not waited for.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Head {
-    /// `None`: the hub has no channel yet.
-    pub index: Option<Blob>,
-    pub serial: u64,
-    /// The serials of the releases that must stay listed.
-    pub needed: BTreeSet<u64>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Commit {
-    pub index: Blob,
-    /// The index that the publisher has read.
-    pub parent: Option<Blob>,
-}
 
 fn status(code: u16, reason: &'static str, message: String) -> ApiError {
     ApiError {
@@ -78,12 +55,6 @@ impl From<ReplicaError> for ApiError {
             }
             _ => ApiError::unavailable(message),
         }
-    }
-}
-
-impl From<StateError> for ApiError {
-    fn from(error: StateError) -> ApiError {
-        ApiError::unavailable(error.to_string())
     }
 }
 
@@ -149,7 +120,7 @@ impl ChannelServer {
 
     async fn download(&self, blob: &Blob) -> ApiResult<Response<Body>> {
         self.obtain_to_send(blob).await?;
-        let chunks = self.store.read(blob, 0).await;
+        let chunks = self.store.read(blob, 0);
         let chunks = chunks.map_err(|error| ApiError::internal(format!("{error:#}")))?;
 
         let mut response = Response::new(Body::from_stream(chunks));

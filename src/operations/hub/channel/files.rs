@@ -3,8 +3,9 @@
 use super::messages::{Answer, FileRequest, Quality, Request, Unavailable};
 use crate::protocol::frames::{self, FrameError};
 use crate::{Hub, Stream, StreamKind};
-use coracle_releases::hub::{BlobStore, ChannelCopy};
-use coracle_releases::{Blob, Chunks};
+use coracle_channel::Blob;
+use coracle_channel::store::{BlobStore, Chunks};
+use coracle_releases::hub::ChannelCopy;
 use futures::stream::{self, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
@@ -177,9 +178,9 @@ impl Files {
         Ok(match from {
             Some(from) => Reply {
                 answer: Answer::File,
-                body: self.store.read(blob, from).await?,
+                body: self.store.read(blob, from)?,
             },
-            None => Reply::without_body(Answer::Validator(self.store.validator(blob).await?)),
+            None => Reply::without_body(Answer::Validator(self.store.validator(blob)?)),
         })
     }
 

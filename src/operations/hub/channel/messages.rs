@@ -1,7 +1,7 @@
 //! The messages of a channel stream: one request, one answer, and after [`Answer::File`] the file's bytes.
 
-use coracle_releases::Blob;
-use coracle_releases::hub::Allowance;
+use coracle_channel::Blob;
+use coracle_channel::target::Allowance;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

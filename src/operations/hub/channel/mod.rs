@@ -4,13 +4,11 @@
 //! server gives the same answers, and fetches the files that it lacks from another.
 
 pub mod api;
-mod checkout;
 mod client;
 mod files;
 pub mod messages;
 mod replica;
 mod server;
 
-pub use checkout::{Checkout, CheckoutError, Scope};
 pub use client::ChannelClient;
 pub use server::ChannelServer;

@@ -5,16 +5,17 @@ use super::client::chunks;
 use super::messages::PeerRequest;
 use super::server::{REQUEST_TIMEOUT, describe};
 use crate::protocol::frames::{self, FrameError};
-use crate::rollout::{RolloutState, StateError};
 use crate::{OpenError, Stream};
+use coracle_channel::Blob;
+use coracle_channel::channel::Channel;
+use coracle_channel::index::{Envelope, IndexError};
+use coracle_channel::store::{Chunks, StoreError};
+use coracle_channel::summary::Summary;
 use coracle_client::back_off::BackOff;
 use coracle_containment::spawn_blocking;
+use coracle_hub_api::rollout::{RolloutState, StateError};
 use coracle_mesh::PeerId;
 use coracle_object::clock;
-use coracle_releases::channel::Channel;
-use coracle_releases::hub::{StoreError, Summary};
-use coracle_releases::index::{Envelope, IndexError};
-use coracle_releases::{Blob, Chunks};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use std::io;
@@ -252,7 +253,7 @@ impl ChannelServer {
         let body = match request.map_err(io::Error::from)?? {
             PeerRequest::Read(blob) => {
                 let found = if self.store.can_send(&blob).await {
-                    self.store.read(&blob, 0).await.ok()
+                    self.store.read(&blob, 0).ok()
                 } else {
                     self.files.read_source(&blob).await
                 };

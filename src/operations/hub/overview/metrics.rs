@@ -1,8 +1,8 @@
 //! The hub's metrics. No label has a site's text, so a site can neither forge series nor multiply them. Pure.
 
-use super::{SiteState, SiteSummary};
 use coracle_exposition::MetricType::Gauge;
 use coracle_exposition::TextEncoder;
+use coracle_hub_api::overview::summary::{SiteState, SiteSummary};
 use coracle_object::time::unix_seconds;
 
 pub fn write(page: &mut TextEncoder, sites: &[SiteSummary<'_>]) {

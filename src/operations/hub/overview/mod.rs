@@ -1,88 +1,31 @@
 //! Shows a hub's sites in its status, in its metrics and at [`PATH`].
 
 mod metrics;
-mod problems;
-mod summary;
 #[cfg(test)]
 mod tests;
 
-pub use problems::causes;
-pub use summary::{SiteState, SiteSummary, worst_first};
+use coracle_hub_api::overview::summary::worst_first;
+use coracle_hub_api::overview::{LiveState, OverviewError, problems};
 
-use crate::rollout::RolloutState;
-use crate::{Hub, Presence, Sites};
+use crate::Hub;
 use axum::body::Body;
 use coracle_api::status::{ApiError, ApiResult};
-use coracle_client::{Client, ClientError};
+use coracle_client::Client;
 use coracle_diagnosis::cause::Cause;
 use coracle_diagnosis::cluster::silences;
-use coracle_diagnosis::gather::fetch;
 use coracle_diagnosis::health::Source;
 use coracle_diagnosis::problem::{Code, Problem, Severity};
 use coracle_exposition::TextEncoder;
+use coracle_hub_api::Sites;
+use coracle_hub_api::rollout::RolloutState;
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// It answers with a [`LiveState`].
-pub const PATH: &str = "/coracle/sites";
 /// How long a request waits for a hub that is starting.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// What the Site objects do not say. The maps are by the sites' names.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct LiveState {
-    /// The approved sites that are not connected, with the time of the last contact if a server knows it.
-    pub offline: BTreeMap<String, Option<String>>,
-    /// The sites whose problems are all silenced at the hub.
-    pub silenced_until: BTreeMap<String, String>,
-    /// The progress of the releases that sites should run, without the lists of sites.
-    pub rollouts: Vec<Value>,
-    pub is_paused: bool,
-    /// The problems of the rollouts and of the channel.
-    pub problems: Vec<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rollout_error: Option<String>,
-}
-
-impl LiveState {
-    /// `None` if the user may not read it.
-    pub async fn fetch(client: &Client) -> Result<Option<LiveState>, ClientError> {
-        match fetch(client, PATH, &[]).await {
-            Err(error) if matches!(error.code(), Some(403 | 404)) => Ok(None),
-            answer => serde_json::from_value(answer?)
-                .map_err(|error| ClientError::Decode(error.to_string())),
-        }
-    }
-
-    fn of_presence(hub: &Hub, sites: &Sites) -> LiveState {
-        let approved = sites.values().filter(|site| site.is_approved());
-        let offline = approved.filter_map(|site| match hub.presence(site.name()) {
-            Presence::Absent { last_contact } => Some((
-                site.name().to_owned(),
-                last_contact.map(|time| format!("{time:.0}")),
-            )),
-            _ => None,
-        });
-        LiveState {
-            offline: offline.collect(),
-            ..LiveState::default()
-        }
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum OverviewError {
-    #[error("this cluster is no hub: start one of its servers with `coracle up --hub`")]
-    NoHub,
-    #[error("the hub has not started on this server")]
-    NotStarted,
-}
 
 pub struct Overview {
     client: Client,
@@ -132,7 +75,7 @@ impl Overview {
     pub async fn live_state(&self) -> Result<LiveState, OverviewError> {
         let hub = self.active_hub().await?;
         let sites = hub.sites().borrow().clone();
-        let mut live = LiveState::of_presence(hub, &sites);
+        let mut live = presence(hub, &sites);
 
         let mut problems = problems::of_sites(&sites);
         silences::apply(
@@ -195,10 +138,25 @@ impl Source for Overview {
         };
 
         let sites = hub.sites().borrow().clone();
-        let live = LiveState::of_presence(hub, &sites);
+        let live = presence(hub, &sites);
         metrics::write(
             page,
             &worst_first(sites.values().map(AsRef::as_ref), Some(&live)),
         );
+    }
+}
+
+fn presence(hub: &Hub, sites: &Sites) -> LiveState {
+    let approved = sites.values().filter(|site| site.is_approved());
+    let offline = approved.filter_map(|site| match hub.presence(site.name()) {
+        Presence::Absent { last_contact } => Some((
+            site.name().to_owned(),
+            last_contact.map(|time| format!("{time:.0}")),
+        )),
+        _ => None,
+    });
+    LiveState {
+        offline: offline.collect(),
+        ..LiveState::default()
     }
 }

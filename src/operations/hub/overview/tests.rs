@@ -1,8 +1,10 @@
 //! How a hub shows its sites.
 
-use super::{LiveState, metrics, problems, worst_first};
-use crate::{Site, Sites};
+use super::{metrics, problems};
 use coracle_exposition::TextEncoder;
+use coracle_hub_api::overview::LiveState;
+use coracle_hub_api::overview::summary::worst_first;
+use coracle_hub_api::{Site, Sites};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

@@ -6,20 +6,17 @@
 
 mod address;
 pub mod frames;
-mod key;
 mod refusal;
 pub(crate) mod stream;
 pub(crate) mod tls;
 
 pub use address::{HubAddress, InvalidAddress};
-pub use key::{Key, KeyError};
-pub(crate) use key::{digest_of, fingerprint_of};
 pub use refusal::Refusal;
 pub use stream::{ByteStream, OpenError, Stream, StreamKind};
 
-use crate::report::Report;
-use crate::rotation::Succession;
-use crate::site::Access;
+use coracle_hub_api::Access;
+use coracle_hub_api::report::Report;
+use coracle_hub_api::succession::Succession;
 use quinn::{TransportConfig, VarInt};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! TLS 1.3 with raw public keys (RFC 7250). There are no certificates, so no clock matters and nothing expires.
 
-use super::key::{Key, digest_of, fingerprint_of};
-use crate::rotation::HubKeys;
+use coracle_hub_api::Key;
+use coracle_hub_api::hub_keys::HubKeys;
+use coracle_hub_api::key::{digest_of, fingerprint_of};
 use coracle_mesh::transport::never_tls12;
 use coracle_tls::provider;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};

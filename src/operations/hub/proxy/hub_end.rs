@@ -91,7 +91,7 @@ impl Proxy {
             return Err(ApiError::forbidden(format!(
                 "the site {site:?} {}: {}",
                 SkewError::Unversioned,
-                crate::skew::site_remedy()
+                coracle_hub_api::skew::site_remedy()
             )));
         }
 

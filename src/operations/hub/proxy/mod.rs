@@ -14,5 +14,4 @@ mod site_end;
 
 pub use discovery::{DiscoveryCheck, UnsafeName};
 pub use hub_end::run;
-pub use paths::prefix;
 pub use site_end::serve;

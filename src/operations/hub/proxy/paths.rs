@@ -1,14 +1,9 @@
 //! Keeps requests and redirects below the path of one site.
 
-use coracle_api::server::sites::{GROUP, PLURAL};
+use coracle_hub_api::site::prefix;
 use coracle_object::url::unescape;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Uri};
-
-/// The path below which a hub serves the API of `site`.
-pub fn prefix(site: &str) -> String {
-    format!("/apis/{GROUP}/v1/{PLURAL}/{site}/proxy")
-}
 
 /// Whether a path stays below a prefix, however a client or a server normalises it.
 pub(super) fn stays_inside(path: &str) -> bool {

@@ -3,11 +3,12 @@
 use super::headers::{self, Caller};
 use super::paths::stays_inside;
 use super::relay::{BUFFER_BYTES, relay};
-use crate::{Access as Ceiling, Agent, Stream, StreamKind};
+use crate::{Agent, Stream, StreamKind};
 use axum::body::Body;
 use coracle_api::Api;
 use coracle_api::server::sites::Access;
 use coracle_api::status::ApiError;
+use coracle_hub_api::Access as Ceiling;
 use coracle_streaming::http_tunnel::serve_requests;
 use http::{Request, Response};
 use std::sync::{Arc, Weak};

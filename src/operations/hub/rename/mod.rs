@@ -8,10 +8,11 @@ mod task;
 
 pub use task::Task;
 
-use crate::secrets::StateError;
-use crate::site::{Approval, Site, all_sites};
 use anyhow::{Context, anyhow, ensure};
 use coracle_client::Client;
+use coracle_hub_api::secrets::StateError;
+use coracle_hub_api::site::all_sites;
+use coracle_hub_api::{Approval, Site};
 use coracle_object::names::check_label;
 use coracle_orders::plan::{Header, Plan, Right};
 use coracle_orders::site::Order;

@@ -1,13 +1,14 @@
 //! The steps of a renaming. Each can be repeated.
 
-use crate::rollout::{RolloutState, StateError};
-use crate::site::{Approval, REENROL_ANNOTATION, SITES, Site};
 use anyhow::{bail, ensure};
-use coracle_alerts::stored_silences;
-use coracle_api::server::sites::FORGET_ANNOTATION;
 use coracle_client::{Client, ClientError, PatchType, optional};
+use coracle_diagnosis::cluster::stored_silences;
 use coracle_diagnosis::problem::ObjectName;
+use coracle_hub_api::rollout::{RolloutState, StateError};
+use coracle_hub_api::site::{REENROL_ANNOTATION, SITES};
+use coracle_hub_api::{Approval, Site};
 use coracle_orders::progress::Progress;
+use coracle_records::site::FORGET_ANNOTATION;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::time::{Duration, Instant};

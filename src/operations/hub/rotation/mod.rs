@@ -5,11 +5,6 @@
 //! - A site with release keys demands a signature by one of them. A thief of the hub has none, and cannot rotate first.
 //! - That signature needs no link. So a hub that has lost the key which a site trusts can still name a new one.
 
-mod hub_keys;
 mod pin;
-mod succession;
 
-pub use hub_keys::{HubKeys, RotationError, request};
-pub(crate) use hub_keys::{mark_exposed, reconcile_request};
 pub(crate) use pin::{Offer, Pin, follow_offers};
-pub use succession::Succession;

@@ -1,12 +1,12 @@
 //! The hub's key that a site trusts: the one in its token, or a successor of that.
 
-use super::succession::{FORMER_KEYS_MAX, Succession};
-use crate::protocol::{digest_of, fingerprint_of};
-use crate::secrets::{self, PINNED_HUB_KEY, STATE_TYPE, StateError};
-use crate::token::Token;
+use coracle_channel::PublicKey;
 use coracle_client::Client;
 use coracle_client::back_off::BackOff;
-use coracle_releases::PublicKey;
+use coracle_hub_api::key::{digest_of, fingerprint_of};
+use coracle_hub_api::secrets::{self, PINNED_HUB_KEY, STATE_TYPE, StateError};
+use coracle_hub_api::succession::{FORMER_KEYS_MAX, Succession};
+use coracle_records::join_token::text::Token;
 use k8s_openapi::api::core::v1::Secret;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -197,8 +197,8 @@ async fn consider(
 mod tests {
     use super::Rejection::{OtherHub, Replayed, Unsigned};
     use super::*;
-    use crate::rotation::succession::Statement;
-    use coracle_releases::SigningKey;
+    use coracle_channel::SigningKey;
+    use coracle_hub_api::succession::Statement;
 
     fn key(number: u8) -> String {
         fingerprint_of(&[number; 32])

@@ -1,13 +1,12 @@
 //! Finds the Site of a key, or creates a pending one for a key that has a token or a receipt.
 
 use super::Hub;
-use crate::protocol::{ANSWER_TIMEOUT, Hello, Key, Refusal};
-use crate::site::{
-    ADDRESS_ANNOTATION, Approval, REENROL_ANNOTATION, SITES, Site, TOKEN_ANNOTATION,
-};
-use crate::token::{self, Token};
+use crate::protocol::{ANSWER_TIMEOUT, Hello, Refusal};
 use crate::{OnDrop, definition};
 use coracle_client::ClientError;
+use coracle_hub_api::site::{ADDRESS_ANNOTATION, REENROL_ANNOTATION, SITES, TOKEN_ANNOTATION};
+use coracle_hub_api::{Approval, Key, Site, token};
+use coracle_records::join_token::text::Token;
 use http::Method;
 use k8s_openapi::Resource;
 use serde_json::{Value, json};

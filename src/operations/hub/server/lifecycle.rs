@@ -2,10 +2,10 @@
 
 use super::Hub;
 use crate::options::HubSettings;
-use crate::rotation::HubKeys;
-use crate::site::{Site, Sites};
 use crate::{OnDrop, definition, problems, update};
 use coracle_client::informer::{Event, Scope, informer};
+use coracle_hub_api::hub_keys::HubKeys;
+use coracle_hub_api::{Site, Sites};
 use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;

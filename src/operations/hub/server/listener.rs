@@ -9,8 +9,8 @@ use crate::protocol::frames::{self, FRAME_BYTES_MAX};
 use crate::protocol::{
     self, ANSWER_TIMEOUT, CloseOnDrop, Hello, KEEP_ALIVE_SECONDS_MAX, Refusal, tls,
 };
-use crate::rotation::HubKeys;
 use crate::{OnDrop, problems};
+use coracle_hub_api::hub_keys::HubKeys;
 use coracle_mesh::transport::{
     DRAINING, Evictions, HandshakeLimit, INCOMING_BYTES_MAX, LogLimiter, MeshSocket, Verdict,
     bind_udp, endpoint_config,

@@ -3,19 +3,20 @@
 use super::links::{Holder, LinkChange, LinkRecord, LocalLink};
 use super::rivalry::{PROBE_INTERVAL, Rivalry, Step};
 use super::{Hub, Presence};
-use crate::clock::SiteClock;
 use crate::protocol::frames::{self, FrameError};
 use crate::protocol::stream::{self, StreamLimits};
 use crate::protocol::{
     CONNECTION_WINDOW_BYTES, Hello, KEEP_ALIVE_SECONDS_MAX, Refusal, SiteMessage, Standing,
-    fingerprint_of,
 };
-use crate::report::Report;
-use crate::rotation::HubKeys;
-use crate::site::{Access, Approval, CLONED, Site};
-use crate::token::Token;
 use crate::update;
 use coracle_client::token_bucket::{Rate, TokenBucket};
+use coracle_hub_api::clock::SiteClock;
+use coracle_hub_api::hub_keys::HubKeys;
+use coracle_hub_api::key::fingerprint_of;
+use coracle_hub_api::report::Report;
+use coracle_hub_api::site::CLONED;
+use coracle_hub_api::{Access, Approval, Site};
+use coracle_records::join_token::text::Token;
 use coracle_records::skew::OWN_RELEASE;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};

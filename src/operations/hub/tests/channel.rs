@@ -3,11 +3,12 @@
 use super::lab::{Lab, TIMEOUT, Task, TestSite, hub_settings, spawn, until};
 use crate::HubSettings;
 use crate::channel::{ChannelClient, ChannelServer};
-use crate::report::{ApplicationState, Report, Verdict};
-use crate::rollout::{self, ReleaseId, ReleaseReport, RolloutState};
+use coracle_channel::publish::{Contents, Publisher};
+use coracle_channel::{Blob, SigningKey};
+use coracle_hub_api::report::{ApplicationState, Report, Verdict};
+use coracle_hub_api::rollout::{ReleaseId, ReleaseReport, RolloutState};
+use coracle_releases::Source;
 use coracle_releases::hub::{HubChannel, Offer, Upstream, UpstreamError};
-use coracle_releases::publish::{Contents, Publisher};
-use coracle_releases::{Blob, SigningKey, Source};
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 use std::fs;
@@ -69,7 +70,7 @@ async fn start(directory: &Path) -> (Lab, Task) {
         tokio::join!(
             first.run(),
             second.follow_state(),
-            rollout::run(&leader, &client)
+            crate::rollout_controller::run(&leader, &client)
         );
     });
     (lab, task)

@@ -3,15 +3,15 @@
 use crate::agent::retry::Attempt;
 use crate::protocol::{Hello, Standing, frames};
 use crate::servers::{self, Members, Servers};
-use crate::token::{self, SiteToken};
 use crate::{
-    Agent, Approval, Hub, HubSettings, Key, LinkState, OpenError, Refusal, Site, SiteSettings,
-    Stream, StreamKind, secrets,
+    Agent, Hub, HubSettings, LinkState, OpenError, Refusal, SiteSettings, Stream, StreamKind,
 };
 use axum::body::Body;
 use coracle_api::server::bootstrap;
 use coracle_api::{Api, Identity, NodeTransport, User};
 use coracle_client::{Client, PatchType};
+use coracle_hub_api::token::{self, SiteToken};
+use coracle_hub_api::{Approval, Key, Site, secrets};
 use coracle_mesh::PeerId;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

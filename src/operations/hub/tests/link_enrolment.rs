@@ -2,9 +2,11 @@
 
 use super::lab::{Lab, RawLink, TestSite, approved, echo, echoes, pending, until};
 use crate::protocol::{SiteMessage, frames};
-use crate::report::Report;
-use crate::token::{self, SiteToken, Token};
-use crate::{Approval, Key, LinkState, OpenError, Refusal, Site, SiteSettings, StreamKind};
+use crate::{LinkState, OpenError, Refusal, SiteSettings, StreamKind};
+use coracle_hub_api::report::Report;
+use coracle_hub_api::token::{self, SiteToken};
+use coracle_hub_api::{Approval, Key, Site};
+use coracle_records::join_token::text::Token;
 
 #[tokio::test]
 async fn only_a_valid_token_of_this_hub_lets_a_key_ask() {

@@ -2,11 +2,10 @@
 
 use super::lab::{Group, Lab, TestSite, approved, echo, echoes, hub_settings, until};
 use super::router::{Passes, Router};
-use crate::report::Report;
-use crate::site::{CLONED, SILENT};
-use crate::{
-    Agent, Approval, Hub, HubSettings, Key, LinkState, OpenError, Presence, Refusal, StreamKind,
-};
+use crate::{Agent, Hub, HubSettings, LinkState, OpenError, Presence, Refusal, StreamKind};
+use coracle_hub_api::report::Report;
+use coracle_hub_api::site::{CLONED, SILENT};
+use coracle_hub_api::{Approval, Key};
 use std::sync::Arc;
 
 fn version(hub: &Hub) -> Option<String> {

@@ -3,13 +3,14 @@
 use super::lab::{
     Cluster, Group, Lab, Server, TIMEOUT, Task, approved, hub_settings, pending, spawn, until,
 };
-use crate::rotation::{self, HubKeys};
-use crate::secrets::{self, HUB_KEY, NAMESPACE, NEXT_HUB_KEY};
-use crate::site::REENROL_ANNOTATION;
 use crate::supervisor::Supervisor;
-use crate::token::{self, SiteToken};
-use crate::{Approval, Key, LinkState, Options, Refusal, SiteSettings};
-use coracle_releases::SigningKey;
+use crate::{LinkState, Options, Refusal, SiteSettings};
+use coracle_channel::SigningKey;
+use coracle_hub_api::hub_keys::{self, HubKeys};
+use coracle_hub_api::secrets::{self, HUB_KEY, NAMESPACE, NEXT_HUB_KEY};
+use coracle_hub_api::site::REENROL_ANNOTATION;
+use coracle_hub_api::token::{self, SiteToken};
+use coracle_hub_api::{Approval, Key};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 use std::sync::Arc;
@@ -191,7 +192,7 @@ async fn a_site_follows_rotations_and_never_returns_to_an_old_key() {
     let site = Cluster::start().await;
     let signers = [follow_a_channel(&site).await];
     for now in [10, 20] {
-        rotation::request(&hub.client, &signers, now).await.unwrap();
+        hub_keys::request(&hub.client, &signers, now).await.unwrap();
         until_secret(&hub, NEXT_HUB_KEY, Option::is_none).await;
     }
     let [node, _] = Node::pair(&site);
@@ -217,6 +218,6 @@ async fn a_site_follows_rotations_and_never_returns_to_an_old_key() {
     })
     .await;
 
-    rotation::request(&hub.client, &signers, 30).await.unwrap();
+    hub_keys::request(&hub.client, &signers, 30).await.unwrap();
     until("the link", || node.link() == pending("shop")).await;
 }

@@ -1,9 +1,10 @@
 //! A hub of two servers whose users reach sites. Sites dial one server, and users ask the other.
 
 use super::lab::{Cluster, Lab, Task, TestSite, spawn};
-use crate::{Access, SiteSettings, proxy};
+use crate::{SiteSettings, proxy};
 use axum::body::Body;
 use coracle_api::{AUTHENTICATED, User};
+use coracle_hub_api::{Access, site};
 use futures::FutureExt;
 use http::{Method, Request, Response, header};
 use serde_json::{Value, json};
@@ -56,7 +57,7 @@ impl ProxyLab {
 
     /// Sends a request through the hub.
     pub async fn send(&self, name: &str, site: &str, mut request: Request<Body>) -> Response<Body> {
-        *request.uri_mut() = format!("{}{}", proxy::prefix(site), request.uri())
+        *request.uri_mut() = format!("{}{}", site::prefix(site), request.uri())
             .parse()
             .unwrap();
         self.lab.cluster.send(name, request).await

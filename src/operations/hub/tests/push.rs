@@ -1,14 +1,15 @@
 //! Pushes to a hub of three servers, and copies that must not replace its channel.
 
 use super::lab::{Lab, Task, spawn, until};
-use crate::channel::api::FILES;
-use crate::channel::{ChannelServer, Checkout, Scope};
-use crate::rollout::RolloutState;
+use crate::channel::ChannelServer;
 use axum::body::Body;
 use coracle_api::status::ApiError;
+use coracle_channel::publish::{self, Contents, Declaration, Publisher};
+use coracle_channel::{Blob, SigningKey};
 use coracle_client::{Client, ClientError, Transport};
-use coracle_releases::publish::{self, Contents, Declaration, Publisher};
-use coracle_releases::{Blob, SigningKey};
+use coracle_hub_api::checkout::{Checkout, Scope};
+use coracle_hub_api::publishing::FILES;
+use coracle_hub_api::rollout::RolloutState;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use serde_json::json;

@@ -2,8 +2,10 @@
 
 use super::lab::{Cluster, until};
 use super::proxy_lab::{OWNER, ProxyLab, request, text};
-use crate::report::{ApplicationState, Report, Verdict};
-use crate::{Access, overview};
+use crate::overview;
+use coracle_hub_api::Access;
+use coracle_hub_api::overview::problems;
+use coracle_hub_api::report::{ApplicationState, Report, Verdict};
 use coracle_records::skew::OLDEST_PEER;
 
 #[tokio::test]
@@ -34,7 +36,7 @@ async fn an_outdated_site_is_refused_until_it_has_upgraded() {
             is_refused
         );
 
-        let causes = overview::causes(&hub.lab.hubs[0].site("shop").unwrap(), None);
+        let causes = problems::causes(&hub.lab.hubs[0].site("shop").unwrap(), None);
         let is_named = format!("{causes:?}").contains(&advice);
         assert_eq!(is_named, is_refused);
 

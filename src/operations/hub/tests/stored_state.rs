@@ -2,8 +2,8 @@
 
 use super::lab::{Cluster, hub_settings};
 use crate::options::ClusterOptions;
-use crate::secrets::{self, OPTIONS, StateError};
 use coracle_client::stored::Stored;
+use coracle_hub_api::secrets::{self, OPTIONS, StateError};
 
 #[tokio::test]
 async fn only_the_reader_of_the_newest_state_may_write() {

@@ -1,19 +1,14 @@
 //! A channel that reaches a site through its hub. The site verifies it like any other, so the hub can only delay.
 
-mod store;
-mod summary;
 mod upstream;
 
-pub use crate::target::{ALL_SITES, Allowance, Allowed};
-pub use store::{BlobStore, StoreError};
-pub use summary::{Listed, Summary};
+use coracle_channel::target::Allowance;
 pub use upstream::{ChannelCopy, Upstream, UpstreamError};
 
-use crate::channel::Blob;
-use crate::index::{self, Envelope, IndexError, Seen, Verified};
-use crate::keys::PublicKey;
-use crate::source::Chunks;
 use bytes::Bytes;
+use coracle_channel::index::{self, Envelope, IndexError, Seen, Verified};
+use coracle_channel::store::Chunks;
+use coracle_channel::{Blob, PublicKey};
 use futures::future::BoxFuture;
 
 #[derive(Debug)]

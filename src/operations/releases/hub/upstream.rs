@@ -1,12 +1,14 @@
 //! Reads a hub's `--hub-channel`, and accepts only a complete copy. It has no key, and verifies no signature.
 
-use super::{BlobStore, Summary};
-use crate::channel::{BLOBS, Blob, Channel, File};
-use crate::files;
-use crate::history::Regression;
-use crate::index::{Envelope, IndexError};
-use crate::source::{Chunks, Source, Visit};
+use crate::source::{Source, Visit};
+use crate::undeclared::find_undeclared;
 use bytes::Bytes;
+use coracle_channel::channel::{BLOBS, Channel, File};
+use coracle_channel::history::Regression;
+use coracle_channel::index::{Envelope, IndexError};
+use coracle_channel::store::{BlobStore, Chunks};
+use coracle_channel::summary::Summary;
+use coracle_channel::{Blob, files};
 use coracle_client::outside::Trust;
 use coracle_containment::spawn_blocking;
 use coracle_image::Images;
@@ -51,7 +53,7 @@ impl ChannelCopy {
     /// A channel whose files were uploaded to `store`.
     pub fn pushed(index: Vec<u8>, store: &BlobStore) -> Result<ChannelCopy, IndexError> {
         let channel = Envelope::parse(&index)?.parse_channel()?;
-        let mut copy = ChannelCopy::new(&channel, index, store.visit());
+        let mut copy = ChannelCopy::new(&channel, index, Visit::Directory(store.root().to_owned()));
         copy.summary.is_pushed = true;
         Ok(copy)
     }
@@ -69,7 +71,7 @@ impl ChannelCopy {
         history.check(&channel)?;
         history.check_keys(&envelope, &channel)?;
 
-        let found = history.find_undeclared(&channel, &self.visit).await;
+        let found = find_undeclared(history, &channel, &self.visit).await;
         match found.map_err(UpstreamError::Missing)? {
             Some(regression) => Err(regression.into()),
             None => Ok(()),

@@ -1,10 +1,11 @@
 //! Takes over from 0.1.0, which kept a site's state on one server's disk and applied releases through a folder.
 
-use crate::channel::{Channel, Release};
-use crate::site::pod_specs::{is_job, job_outline};
 use crate::site::state::{Attempt, Nodes, Retry, State};
-use crate::site::store::{CONFIG_MAPS, Stored, get};
+use crate::site::store::Stored;
 use crate::site::{Site, SiteError, inventory};
+use coracle_channel::channel::{Channel, Release};
+use coracle_channel::pod_specs::{is_job, job_outline};
+use coracle_channel::site_objects::{CONFIG_MAPS, get};
 use coracle_host::mirror;
 use coracle_manifests::manifest::{Manifest, ObjectId, Progress};
 use coracle_object::json_fields::{Fields, list};

@@ -1,7 +1,7 @@
 //! Makes a release the owner of the fields that `apply` or Helm has set. Otherwise no release could remove them.
 
-use super::pod_specs::template_pointer;
-use super::store::{get, send};
+use coracle_channel::pod_specs::template_pointer;
+use coracle_channel::site_objects::{get, send};
 use coracle_client::{Client, ClientError};
 use coracle_manifests::manifest::ObjectId;
 use coracle_manifests::objects::{FIELD_MANAGER, ObjectError};

@@ -1,14 +1,15 @@
 //! Carries out a plan, forwards and backwards. Every step can be repeated.
 
 use super::error::SiteError;
-use super::judge::{Observation, name_of};
+use super::judge::Observation;
 use super::network_policies::{self, Direction, Transition, is_policy};
 use super::observe::{has_ready_pod, pods_of};
 use super::overlap::{FIRST_STAGE, Overlap, Switch};
 use super::plan::{Plan, is_from_release, is_same, must_be_replaced};
-use super::pod_specs::{is_job, spec_checksum, template};
-use super::store::{Stored, collection, delete, get, send};
+use super::store::{Stored, collection, delete};
 use super::{adoption, node_ports, removal, versions};
+use coracle_channel::pod_specs::{is_job, name_of, spec_checksum, template};
+use coracle_channel::site_objects::{get, send};
 use coracle_client::{Client, ClientError, PatchType, object_path};
 use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::{FIELD_MANAGER, ObjectError, Objects};

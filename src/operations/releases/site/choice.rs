@@ -1,12 +1,12 @@
 //! Decides whether a site tries its target now, and says why it does not. No I/O.
 
 use super::judge::Judge;
-use super::requests::{Inputs, Requests};
 use super::state::{
     AWAITS_FINALIZER, Attempt, Failure, Nodes, RETRY_SECONDS_MAX, Retry, State, Verdict, table_of,
 };
-use crate::channel::{Channel, Release};
-use crate::target::Allowance;
+use coracle_channel::channel::{Channel, Release};
+use coracle_channel::requests::{Inputs, Requests};
+use coracle_channel::target::Allowance;
 
 /// The inputs of a choice, besides the state.
 #[derive(Clone)]

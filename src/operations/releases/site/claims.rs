@@ -2,10 +2,10 @@
 
 use super::Site;
 use super::error::SiteError;
-use super::judge::name_of;
 use super::observe::observe;
 use super::plan::Plan;
-use super::store::send;
+use coracle_channel::pod_specs::name_of;
+use coracle_channel::site_objects::send;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_diagnosis::gather::{fetch, items};
 use coracle_manifests::kept::owners_of_data;

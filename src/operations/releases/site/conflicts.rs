@@ -1,8 +1,7 @@
 //! Finds objects that cannot exist side by side. No I/O.
 
-use super::judge::name_of;
 use super::node_ports;
-use super::pod_specs::{containers, template};
+use coracle_channel::pod_specs::{containers, name_of, template};
 use coracle_manifests::manifest::ObjectId;
 use coracle_object::json_fields::{boolean, integer, list, map, text};
 use serde_json::Value;

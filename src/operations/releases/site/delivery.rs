@@ -3,12 +3,12 @@
 use super::Site;
 use super::error::SiteError;
 use super::nodes::{self, Placement};
-use super::pod_specs::{containers, template};
-use crate::channel::{Release, Role, SignedImage};
 use axum::body::Body;
+use coracle_channel::channel::{Release, Role, SignedImage};
+use coracle_channel::pod_specs::{containers, template};
 use coracle_client::{ClientError, Lines, encode_segment};
-use coracle_image::{Image, Reference};
 use coracle_object::json_fields::{Fields, list, text};
+use coracle_oci::{Image, Reference};
 use coracle_records::node::is_ready;
 use futures::{StreamExt, TryStreamExt};
 use http::{Method, Request};

@@ -2,12 +2,11 @@
 
 use super::error::SiteError;
 use super::plan::{Identity, Survey, Wanted, is_same, is_skipped, must_be_replaced};
-use super::pod_specs::template;
 use super::state::State;
-use super::{
-    adoption, claims, inventory, node_ports, projects, removal, stopped_rollouts, versions,
-};
-use crate::channel::Release;
+use super::{adoption, claims, inventory, node_ports, projects, removal, versions};
+use coracle_channel::channel::Release;
+use coracle_channel::pod_specs::template;
+use coracle_channel::stopped_rollouts;
 use coracle_client::{Client, ClientError};
 use coracle_manifests::compose::change::SPARE_NAMESPACE;
 use coracle_manifests::dependencies;

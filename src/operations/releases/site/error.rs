@@ -3,10 +3,11 @@
 use super::choice::BlockedReason;
 use super::settings::InvalidSetting;
 use crate::download::DownloadError;
-use crate::index::IndexError;
-use crate::render::RenderError;
+use coracle_channel::index::IndexError;
+use coracle_channel::render::RenderError;
+use coracle_channel::space::SpaceError;
 use coracle_client::ClientError;
-use coracle_image::ImageError;
+use coracle_oci::ImageError;
 use coracle_upgrade::BinaryError;
 
 #[derive(Debug, thiserror::Error)]
@@ -104,7 +105,7 @@ impl SiteError {
                 **cause,
                 ImageError::DiskFull { .. } | ImageError::InsufficientDisk { .. }
             ),
-            SiteError::Download(DownloadError::NoSpace { .. }) => true,
+            SiteError::Download(DownloadError::Space(SpaceError::Full { .. })) => true,
             _ => false,
         }
     }

@@ -6,16 +6,13 @@ use super::error::SiteError;
 use super::judge::{Baseline, Observation};
 use super::pod_causes::{has_crashed, statuses};
 use super::store::Stored;
+use coracle_channel::evidence::{Evidence, LogTail};
 use coracle_client::{Client, ClientError, object_path, read_body};
 use coracle_diagnosis::problem::ObjectName;
 use coracle_object::json_fields::{boolean, present, text};
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::timeout;
-
-/// Servers answer it with the [`Evidence`]. The built-in roles that allow it also allow all logs.
-pub const EVIDENCE_PATH: &str = "/coracle/release/logs";
 
 const CONTAINERS_MAX: usize = 3;
 const LINES_MAX: usize = 20;
@@ -23,24 +20,6 @@ const LINE_CHARS_MAX: usize = 300;
 const READ_BYTES_MAX: usize = 1 << 20;
 /// A node that does not answer must not hold up the trial.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Evidence {
-    /// The undone release.
-    pub number: u64,
-    /// The object that has failed the trial.
-    pub object: Option<ObjectName>,
-    pub logs: Vec<LogTail>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogTail {
-    pub workload: ObjectName,
-    pub container: String,
-    pub has_crashed: bool,
-    pub lines: Vec<String>,
-}
 
 /// The container whose log is the most likely to explain a workload's failure.
 #[derive(Debug, Clone)]
@@ -100,68 +79,66 @@ impl Suspect {
     }
 }
 
-impl Evidence {
-    /// Returns that of the last rollback.
-    pub async fn load(client: &Client) -> Result<Evidence, SiteError> {
-        Ok(Stored::load(client).await?.into_state().evidence)
-    }
+/// Returns the evidence of the last rollback.
+pub async fn load_evidence(client: &Client) -> Result<Evidence, SiteError> {
+    Ok(Stored::load(client).await?.into_state().evidence)
+}
 
-    /// Runs in each round of a trial, because a Job may delete its pods before it reports its failure.
-    pub(super) async fn collect(
-        &mut self,
-        client: &Client,
-        seen: &Observation,
-        baseline: &Baseline,
-    ) {
-        let is_failing = |workload: &ObjectName| {
-            seen.faults
-                .iter()
-                .any(|fault| fault.object == *workload && baseline.blames_release(fault))
-                || seen
-                    .workloads
-                    .get(workload)
-                    .is_some_and(|pods| pods.has_crashed)
-        };
-        self.logs.retain(|log| is_failing(&log.workload));
-
-        let blamed = seen
-            .faults
+/// Runs in each round of a trial, because a Job may delete its pods before it reports its failure.
+pub async fn collect(
+    evidence: &mut Evidence,
+    client: &Client,
+    seen: &Observation,
+    baseline: &Baseline,
+) {
+    let is_failing = |workload: &ObjectName| {
+        seen.faults
             .iter()
-            .filter(|fault| baseline.blames_release(fault));
-        let first = blamed
-            .min_by_key(|fault| (!fault.is_final, !seen.workloads.contains_key(&fault.object)));
-        self.object = first.map(|fault| fault.object.clone());
+            .any(|fault| fault.object == *workload && baseline.blames_release(fault))
+            || seen
+                .workloads
+                .get(workload)
+                .is_some_and(|pods| pods.has_crashed)
+    };
+    evidence.logs.retain(|log| is_failing(&log.workload));
 
-        let mut suspects: Vec<_> = seen
-            .suspects
-            .iter()
-            .filter(|(workload, _)| is_failing(workload))
-            .collect();
-        suspects.sort_by_key(|(_, suspect)| !suspect.has_crashed);
-        for (workload, suspect) in suspects.into_iter().take(CONTAINERS_MAX) {
-            match timeout(READ_TIMEOUT, suspect.read(client, &workload.namespace)).await {
-                Ok(Ok(lines)) => self.record(workload, suspect, lines),
-                Ok(Err(error)) => tracing::debug!("cannot read the log of {workload}: {error}"),
-                Err(_) => return tracing::debug!("the log of {workload} has not come in time"),
-            }
+    let blamed = seen
+        .faults
+        .iter()
+        .filter(|fault| baseline.blames_release(fault));
+    let first =
+        blamed.min_by_key(|fault| (!fault.is_final, !seen.workloads.contains_key(&fault.object)));
+    evidence.object = first.map(|fault| fault.object.clone());
+
+    let mut suspects: Vec<_> = seen
+        .suspects
+        .iter()
+        .filter(|(workload, _)| is_failing(workload))
+        .collect();
+    suspects.sort_by_key(|(_, suspect)| !suspect.has_crashed);
+    for (workload, suspect) in suspects.into_iter().take(CONTAINERS_MAX) {
+        match timeout(READ_TIMEOUT, suspect.read(client, &workload.namespace)).await {
+            Ok(Ok(lines)) => record(evidence, workload, suspect, lines),
+            Ok(Err(error)) => tracing::debug!("cannot read the log of {workload}: {error}"),
+            Err(_) => return tracing::debug!("the log of {workload} has not come in time"),
         }
     }
+}
 
-    fn record(&mut self, workload: &ObjectName, suspect: &Suspect, lines: Vec<String>) {
-        if lines.is_empty() {
-            return;
-        }
-
-        self.logs.retain(|log| log.workload != *workload);
-        self.logs.push(LogTail {
-            workload: workload.clone(),
-            container: suspect.container.clone(),
-            has_crashed: suspect.has_crashed,
-            lines,
-        });
-        self.logs.sort_by_key(|log| !log.has_crashed);
-        self.logs.truncate(CONTAINERS_MAX);
+fn record(evidence: &mut Evidence, workload: &ObjectName, suspect: &Suspect, lines: Vec<String>) {
+    if lines.is_empty() {
+        return;
     }
+
+    evidence.logs.retain(|log| log.workload != *workload);
+    evidence.logs.push(LogTail {
+        workload: workload.clone(),
+        container: suspect.container.clone(),
+        has_crashed: suspect.has_crashed,
+        lines,
+    });
+    evidence.logs.sort_by_key(|log| !log.has_crashed);
+    evidence.logs.truncate(CONTAINERS_MAX);
 }
 
 #[cfg(test)]

@@ -4,16 +4,18 @@ use super::choice::{Situation, Standing};
 use super::error::SiteError;
 use super::prepare::{Preparation, clean};
 use super::report::{self, DelayReason};
-use super::requests::{self, Requests};
 use super::settings::Settings;
 use super::state::{Attempt, Nodes, State, Verdict};
-use super::store::{CONFIG_MAPS, Stored, write_plan};
-use super::upgrade::Binaries;
-use super::{Site, holds, inventory, nodes, trial, upgrade};
-use crate::index::{self, IndexError, Seen, Verified};
+use super::store::{Stored, write_plan};
+use super::upgrade::{self, Binaries};
+use super::{Site, holds, inventory, nodes, trial};
 use crate::migration;
-use crate::sealing::SiteKey;
 use crate::source::Visit;
+use crate::undeclared::find_undeclared;
+use coracle_channel::index::{self, IndexError, Seen, Verified};
+use coracle_channel::requests::{self, Requests};
+use coracle_channel::sealing::SiteKey;
+use coracle_channel::site_objects::CONFIG_MAPS;
 use coracle_client::informer::{self, Event, Scope};
 use coracle_host::back_off::exponential;
 use coracle_manifests::dependencies;
@@ -479,7 +481,7 @@ async fn check_placeholders(seen: &Seen, copy: &Verified, visit: &Visit) -> Resu
         return Ok(());
     }
 
-    let found = seen.history.find_undeclared(&copy.channel, visit).await;
+    let found = find_undeclared(&seen.history, &copy.channel, visit).await;
     match found.map_err(SiteError::Source)? {
         Some(regression) => Err(IndexError::from(regression).into()),
         None => Ok(()),

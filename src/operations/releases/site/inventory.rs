@@ -1,6 +1,7 @@
 //! The Manifest that lists the objects of the site's release.
 
-use super::store::{delete, get, send};
+use super::store::delete;
+use coracle_channel::site_objects::{get, send};
 use coracle_client::{Client, ClientError, ListParams};
 use coracle_manifests::manifest::{
     self, COLLECTION, Manifest, ObjectId, Progress, RELEASE, Status,

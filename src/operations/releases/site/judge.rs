@@ -3,7 +3,8 @@
 use super::evidence::Suspect;
 use super::overlap::Overlap;
 use super::state::{Retry, Verdict};
-use crate::channel::Release;
+use coracle_channel::channel::Release;
+use coracle_channel::pod_specs::name;
 use coracle_diagnosis::problem::ObjectName;
 use coracle_manifests::manifest::ObjectId;
 use coracle_manifests::objects::ObjectError;
@@ -24,23 +25,6 @@ pub const LAST_RUN: &str = "last run";
 pub const ROLLOUT_STOPPED: &str = "rollout stopped";
 /// The subject of the fault that a port or route has stopped answering.
 pub const UNANSWERED: &str = "unanswered";
-
-/// Objects are compared by these names, in which a missing namespace is `default`.
-pub fn name(kind: &str, namespace: &str, name: &str) -> ObjectName {
-    ObjectName::new(
-        kind,
-        if namespace.is_empty() {
-            "default"
-        } else {
-            namespace
-        },
-        name,
-    )
-}
-
-pub fn name_of(id: &ObjectId) -> ObjectName {
-    name(&id.kind, &id.namespace, &id.name)
-}
 
 fn title(object: &ObjectName) -> String {
     format!("{} {}/{}", object.kind, object.namespace, object.name)

@@ -23,16 +23,13 @@ mod observe;
 mod overlap;
 mod plan;
 mod pod_causes;
-pub(crate) mod pod_specs;
 mod prepare;
 mod projects;
 mod removal;
 mod report;
-mod requests;
 mod settings;
 mod stage;
 pub(crate) mod state;
-mod stopped_rollouts;
 pub(crate) mod store;
 #[cfg(test)]
 mod tests;
@@ -42,10 +39,8 @@ mod versions;
 mod visits;
 
 pub use error::SiteError;
-pub use evidence::{EVIDENCE_PATH, Evidence};
-pub use requests::{Request, Requests};
+pub use evidence::load_evidence;
 pub use settings::{InvalidSetting, Settings};
-pub(crate) use stopped_rollouts::untried_changes;
 pub use store::trusted_keys;
 
 /// The site's decisions without their I/O, for the simulation of a fleet.
@@ -57,10 +52,10 @@ pub mod decisions {
     pub use super::state::{Retry, State, Verdict};
 }
 
-use crate::channel::File;
 use crate::hub::HubChannel;
 use crate::migration::site::{self as migration, Inheritance};
-use crate::sealing::SiteKey;
+use coracle_channel::channel::File;
+use coracle_channel::sealing::SiteKey;
 use coracle_client::Client;
 use coracle_client::back_off::BackOff;
 use coracle_diagnosis::cluster::release::CONFIG_MAP;

@@ -3,10 +3,10 @@
 //! Before a trial or a rollback deletes a policy or changes its selector, it makes a copy that selects only those pods.
 //! They own the copy, so the garbage collector deletes it after the last of them.
 
-use super::judge::{name, name_of};
 use super::plan::Plan;
-use super::pod_specs::{checksum, template};
-use super::store::{delete, get, send};
+use super::store::delete;
+use coracle_channel::pod_specs::{checksum, name, name_of, template};
+use coracle_channel::site_objects::{get, send};
 use coracle_client::{Client, ClientError, object_path};
 use coracle_diagnosis::problem::ObjectName;
 use coracle_manifests::manifest::ObjectId;

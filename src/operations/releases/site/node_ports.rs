@@ -1,7 +1,7 @@
 //! Lets node ports move between the Services of a release, also in a cycle.
 
-use super::judge::name_of;
-use super::store::send;
+use coracle_channel::pod_specs::name_of;
+use coracle_channel::site_objects::send;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_diagnosis::gather::{fetch, items};
 use coracle_manifests::manifest::ObjectId;

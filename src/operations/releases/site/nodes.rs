@@ -1,7 +1,7 @@
 //! The site's nodes, and the pods that each may run.
 
-use super::pod_specs::template;
 use super::state::Nodes;
+use coracle_channel::pod_specs::template;
 use coracle_client::informer::{self, Event, Scope};
 use coracle_client::{Client, ClientError, ListParams};
 use coracle_object::json_fields::{Fields, text};

@@ -2,10 +2,11 @@
 
 use super::error::SiteError;
 use super::evidence::Suspect;
-use super::judge::{Baseline, Fault, LAST_RUN, Observation, Pods, ROLLOUT_STOPPED, name, name_of};
+use super::judge::{Baseline, Fault, LAST_RUN, Observation, Pods, ROLLOUT_STOPPED};
 use super::nodes::{self, Placement};
-use super::pod_specs::template;
-use super::{Site, pod_causes, stopped_rollouts};
+use super::{Site, pod_causes};
+use coracle_channel::pod_specs::{name, name_of, template};
+use coracle_channel::stopped_rollouts;
 use coracle_client::reasons::refusal::Refusal;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_diagnosis::cluster::{Checks, ClusterStatus, is_ignored};

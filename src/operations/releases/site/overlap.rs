@@ -3,10 +3,9 @@
 //! That is the first stage of a trial. The second stage runs without them, and so shows whether the release needs one.
 
 use super::conflicts;
-use super::judge::name_of;
 use super::network_policies::selects;
 use super::plan::Plan;
-use super::pod_specs::template;
+use coracle_channel::pod_specs::{name_of, template};
 use coracle_compose::plan::is_planned;
 use coracle_diagnosis::problem::ObjectName;
 use coracle_manifests::manifest::ObjectId;
@@ -149,7 +148,7 @@ impl<'a> Overlap<'a> {
             Some(_) => !is_kind(object, "CronJob") && !predecessors.contains(object),
             None => {
                 PASSIVE_KINDS.contains(&text(object, "/kind"))
-                    && crate::binding::is_built_in(object)
+                    && coracle_channel::binding::is_built_in(object)
             }
         };
 

@@ -1,10 +1,10 @@
 //! Decides what a trial changes, and records what its rollback needs. No I/O.
 
-use super::judge::{Baseline, name_of};
-use super::pod_specs::{is_job, job_outline, spec_checksum, template};
+use super::judge::Baseline;
 use super::state::State;
 use super::visits::Answered;
-use crate::channel::{Release, Role};
+use coracle_channel::channel::{Release, Role};
+use coracle_channel::pod_specs::{is_job, job_outline, name_of, spec_checksum, template};
 use coracle_diagnosis::problem::ObjectName;
 use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::ORIGIN;

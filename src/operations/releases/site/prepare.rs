@@ -9,18 +9,21 @@ use super::report::{self, DelayReason};
 use super::settings::Settings;
 use super::state::State;
 use super::upgrade::Binaries;
-use super::{Site, dry_run, files_dir, inventory, nodes, observe, pod_specs, projects, visits};
-use crate::channel::{File, Release, Role};
+use super::{Site, dry_run, files_dir, inventory, nodes, observe, projects, visits};
 use crate::download::Download;
-use crate::sealing::SiteKey;
 use crate::source::Visit;
-use crate::{migration, render};
+use coracle_channel::channel::{File, Release, Role};
+use coracle_channel::migration::images::images_of;
+use coracle_channel::sealing::SiteKey;
+use coracle_channel::{pod_specs, render};
 use coracle_containment::spawn_blocking;
 use coracle_diagnosis::cluster::release::HoldLeases;
-use coracle_image::{ImageError, Keyring};
+use coracle_image::Keyring;
 use coracle_manifests::manifest::ObjectId;
 use coracle_object::clock;
-use coracle_upgrade::Binary;
+use coracle_oci::ImageError;
+use coracle_upgrade::check_binary;
+use coracle_upgrade::stamp::own_version;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -155,7 +158,7 @@ impl Preparation<'_> {
 
     /// Returns the release's objects once the nodes have its images.
     async fn fetch(&self, release: &mut Release) -> Result<Vec<Value>, SiteError> {
-        if !release.is_supported() {
+        if !release.is_supported(&own_version()) {
             if let Some(channel) = &self.situation.channel {
                 let place = self.state.wave().saturating_sub(1);
                 self.install(&channel.binaries_to_apply(release, place), None)
@@ -191,8 +194,7 @@ impl Preparation<'_> {
         if release.images.is_empty() && !is_running {
             let copy = release.clone();
             let directory = files_dir(&self.site.data_dir);
-            release.images =
-                spawn_blocking(move || migration::images_of(&copy, &directory)).await??;
+            release.images = spawn_blocking(move || images_of(&copy, &directory)).await??;
         }
 
         let objects = self.render(release).await?;
@@ -218,7 +220,8 @@ impl Preparation<'_> {
         for file in files {
             let directory = directory.clone();
             let blob = file.content.clone();
-            if !spawn_blocking(move || crate::files::is_intact(&directory, &blob)).await? {
+            if !spawn_blocking(move || coracle_channel::files::is_intact(&directory, &blob)).await?
+            {
                 missing.push(*file);
             }
         }
@@ -262,13 +265,14 @@ impl Preparation<'_> {
                 &release,
                 &directory,
                 &render::Site {
+                    version: &own_version(),
                     key: Some(&SiteKey::from_bytes(key)),
                     values: &values,
                 },
             )?;
             objects
                 .iter_mut()
-                .for_each(crate::values::encode_string_data);
+                .for_each(coracle_channel::values::encode_string_data);
             objects
                 .iter_mut()
                 .for_each(super::adoption::claim_account_alias);
@@ -282,7 +286,7 @@ impl Preparation<'_> {
     async fn unpack(&self, release: &Release, file: &File) -> Result<(), SiteError> {
         let path = self.site.path(file);
         match &file.role {
-            Role::Binary(name) => Binary::check(&path)
+            Role::Binary(name) => check_binary(&path)
                 .await
                 .map_err(|cause| SiteError::Binary {
                     name: name.clone(),

@@ -1,9 +1,9 @@
 //! Gives the Compose projects of a release their [plan](coracle_compose::plan). The trial then writes the objects like any others.
 
 use super::error::SiteError;
-use super::pod_specs::checksum;
 use super::state::{Attempt, State};
-use crate::channel::Release;
+use coracle_channel::channel::Release;
+use coracle_channel::pod_specs::checksum;
 use coracle_client::Client;
 use coracle_compose::plan::{Request, Survey, is_planned};
 use coracle_manifests::compose::change::new_run;

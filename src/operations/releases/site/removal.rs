@@ -2,8 +2,9 @@
 
 use super::error::SiteError;
 use super::observe::pods_of;
-use super::pod_specs::template;
-use super::store::{Stored, get};
+use super::store::Stored;
+use coracle_channel::pod_specs::{name_of, template};
+use coracle_channel::site_objects::get;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::{ObjectError, Objects};
@@ -70,7 +71,7 @@ pub async fn in_order(
 }
 
 async fn has_pods(client: &Client, workload: &Value) -> Result<bool, ClientError> {
-    let own = super::judge::name_of(&ObjectId::of(workload));
+    let own = name_of(&ObjectId::of(workload));
     if own.kind == "Pod" {
         let path = object_path(
             "",

@@ -1,11 +1,11 @@
 //! Publishes the site's status for `coracle status`. It is written only when it changes.
 
 use super::error::SiteError;
-use super::requests::Requests;
 use super::settings::Settings;
 use super::state::{Retry, State, Verdict};
-use super::store::{CONFIG_MAPS, send};
-use crate::index::IndexError;
+use coracle_channel::index::IndexError;
+use coracle_channel::requests::Requests;
+use coracle_channel::site_objects::{CONFIG_MAPS, send};
 use coracle_client::{Client, ClientError};
 use coracle_diagnosis::cluster::release::{CONFIG_MAP, Delay, DelayKind, ReleaseStatus, Undone};
 use http::Method;

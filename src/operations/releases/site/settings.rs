@@ -1,8 +1,8 @@
 //! The `--release` options of a server. They are stored in the cluster, so that any server can take over.
 
 use crate::download::Window;
-use crate::keys::PublicKey;
 use crate::source::{HUB, Source};
+use coracle_channel::PublicKey;
 use coracle_client::outside::Trust;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -3,7 +3,6 @@
 use super::changes::Changes;
 use super::choice::Standing;
 use super::error::SiteError;
-use super::evidence::Evidence;
 use super::judge::{Fault, Judge};
 use super::observe::observe;
 use super::overlap::{self, Overlap};
@@ -11,8 +10,9 @@ use super::plan::Plan;
 use super::state::Verdict;
 use super::store::Stored;
 use super::visits::{self, Answered};
-use super::{Site, inventory, removal};
-use crate::channel::Release;
+use super::{Site, evidence, inventory, removal};
+use coracle_channel::channel::Release;
+use coracle_channel::evidence::Evidence;
 use coracle_manifests::manifest::{ObjectId, Progress};
 use coracle_object::json_fields::Fields;
 use serde_json::Value;
@@ -151,9 +151,13 @@ impl<'a> Stage<'a> {
         let expected = self.unanswered.clone();
         seen.faults.append(&mut self.unreported);
         seen.faults.extend(self.visit(&expected).await?);
-        self.evidence
-            .collect(&self.site.client, &seen, &self.plan.baseline)
-            .await;
+        evidence::collect(
+            &mut self.evidence,
+            &self.site.client,
+            &seen,
+            &self.plan.baseline,
+        )
+        .await;
         if self.overlap.retained.is_empty() {
             self.changes.make_room(&seen).await?;
         }

@@ -1,12 +1,13 @@
 //! The state machine of a site: who follows, and what the end of a trial changes. No I/O.
 
-use super::evidence::Evidence;
 use super::plan::Plan;
-use super::requests::Inputs;
 use super::settings::Settings;
-use crate::channel::{Blob, Channel, Release, Role};
-use crate::index::Seen;
 use crate::migration;
+use coracle_channel::Blob;
+use coracle_channel::channel::{Channel, Release, Role};
+use coracle_channel::evidence::Evidence;
+use coracle_channel::index::Seen;
+use coracle_channel::requests::Inputs;
 use coracle_manifests::manifest::ObjectId;
 use coracle_records::server_options;
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,9 @@
 use super::error::SiteError;
 use super::plan::Plan;
 use super::state::State;
-use crate::index::TrustedKeys;
-use crate::keys::PublicKey;
+use coracle_channel::PublicKey;
+use coracle_channel::index::TrustedKeys;
+use coracle_channel::site_objects::send;
 use coracle_client::informer::{self, Scope};
 use coracle_client::stored::{self, DataObject, Document, NAMESPACE};
 use coracle_client::{Client, ClientError, optional};
@@ -19,7 +20,6 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use std::io::{BufReader, Read, Write};
 
-pub const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 const NAME: &str = "coracle-release-state";
 const KEY: &str = "content";
@@ -37,21 +37,6 @@ const PLAN_TYPE: &str = "coracle.dev/release-plan";
 const CHUNK_BYTES: usize = 256 << 10;
 /// Two releases of the largest size, with the owners of their fields.
 const PLAN_BYTES_MAX: u64 = 128 << 20;
-
-pub async fn get(client: &Client, path: &str) -> Result<Option<Value>, ClientError> {
-    optional(client.send_value(Method::GET, path, None).await)
-}
-
-pub async fn send(
-    client: &Client,
-    method: Method,
-    path: &str,
-    object: &Value,
-) -> Result<Value, ClientError> {
-    client
-        .send_value(method, path, Some(("application/json", object)))
-        .await
-}
 
 pub async fn delete(client: &Client, path: &str) -> Result<(), ClientError> {
     let options = json!({"propagationPolicy": "Background"});

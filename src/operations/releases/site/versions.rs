@@ -1,6 +1,6 @@
 //! Custom resources whose definition gains or loses a version with a release.
 
-use super::store::get;
+use coracle_channel::site_objects::get;
 use coracle_client::{Client, ClientError};
 use coracle_manifests::manifest::ObjectId;
 use coracle_manifests::objects::Objects;

@@ -40,7 +40,7 @@ pub fn state(error: &anyhow::Error, subject: &Subject, rounds: u32) -> State {
         || error.is::<BindsHaveFiles>()
         || error.is::<NoLatest>()
         || error.is::<Rivals>();
-    let of_repository = error.downcast_ref::<coracle_cluster_backup::Error>();
+    let of_repository = error.downcast_ref::<coracle_repository::Error>();
     let is_lasting = needs_choice
         || obstacle.is_some()
         || is_wrong_password(error)

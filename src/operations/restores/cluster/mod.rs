@@ -14,7 +14,6 @@ use crate::verdict::INSPECTIONS_MAX;
 use anyhow::Context;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_client::{Client, object_path};
-use coracle_cluster_backup::restore_images;
 use coracle_diagnosis::gather::{fetch, items};
 use coracle_host::back_off::exponential;
 use coracle_object::json_fields::{Fields, text};
@@ -23,6 +22,7 @@ use coracle_records::cluster_restore::{
     AGAIN, KeepReason, NAME, PROGRESS, Part, Progress, REQUEST, Request, State, Subject,
 };
 use coracle_records::replacement::NEW_VOLUME_FOR;
+use coracle_repository::restore_images;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};

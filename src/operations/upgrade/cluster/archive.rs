@@ -1,7 +1,7 @@
 //! A binary as an image archive. Every version of Coracle imports such archives on any node, through its API server and
 //! the mesh; the node checks the layer's digest.
 
-use crate::binary::Binary;
+use coracle_binary::Binary;
 use data_encoding::HEXLOWER;
 use flate2::Compression;
 use flate2::write::GzEncoder;

@@ -17,12 +17,12 @@ mod step;
 mod unattended;
 mod workloads;
 
-use crate::binary::{Binary, SignedDigest};
-use crate::version::Version;
+use crate::binary::SignedDigest;
+use coracle_binary::{Binary, Version};
 pub use decide::{Member, may_restart, next_node};
 pub use lock::current_holder;
 pub use progress::{NodeState, Progress, State};
-pub use step::{BUILT_IN_IMAGE, STEP_VERB, StepOutcome, StepReport, StepRequest};
+pub use step::{STEP_VERB, StepOutcome, StepReport, StepRequest};
 pub use unattended::{RETRY, UnattendedError, Upgrader, UpgraderSettings};
 
 use anyhow::Context;
@@ -341,7 +341,7 @@ impl ClusterUpgrade<'_> {
     async fn pack(&self, binary: &Binary) -> Result<UpgradePayload, anyhow::Error> {
         let (copy, directory) = (binary.clone(), self.data_dir.clone());
         let packing = move || {
-            let signed = copy.sign(&directory)?;
+            let signed = SignedDigest::of(&copy, &directory)?;
             let archive = archive::write(&copy, &directory)
                 .with_context(|| format!("cannot pack {}", copy.path.display()))?;
             anyhow::Ok(UpgradePayload {

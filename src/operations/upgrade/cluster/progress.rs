@@ -2,7 +2,7 @@
 //! node, so that any server can show it, and the same command continues after an interruption.
 
 use super::step::NAMESPACE;
-use crate::binary::Binary;
+use coracle_binary::Binary;
 use coracle_client::{Client, ClientError};
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

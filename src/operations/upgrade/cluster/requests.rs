@@ -3,17 +3,18 @@
 use super::archive::IMAGE_PREFIX;
 use super::decide::Member;
 use super::progress::{NodeState, Progress};
-use super::step::{BUILT_IN_IMAGE, NAMESPACE, pod_name};
+use super::step::{NAMESPACE, pod_name};
 use super::{
     API_TIMEOUT, ClusterError, ClusterUpgrade, POLL_INTERVAL, SERVER_LEASE, UpgradePayload,
 };
-use crate::binary::Binary;
 use axum::body::Body;
+use coracle_binary::Binary;
 use coracle_client::recorder::{event_name, unique_time_ns};
 use coracle_client::{ClientError, Lines, encode_segment, object_path, optional, retry};
 use coracle_image::built_in_image_id;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{list, text};
+use coracle_records::claim_helper::BUILT_IN_IMAGE;
 use coracle_records::maintenance::{self, Maintenance};
 use http::{Method, Request, header};
 use serde_json::{Value, json};

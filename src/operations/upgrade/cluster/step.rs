@@ -5,6 +5,7 @@
 use super::archive::BINARY_PATH;
 use crate::binary::SignedDigest;
 use coracle_object::json_fields::at;
+use coracle_records::claim_helper::BUILT_IN_IMAGE;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -16,8 +17,6 @@ pub const STEP_VERB: &str = "upgrade-step";
 /// - Section: Names that Coracle sets
 pub const LABEL: &str = "coracle.dev/upgrade";
 pub const NAMESPACE: &str = "kube-system";
-/// The built-in image with the node's own binary.
-pub const BUILT_IN_IMAGE: &str = "coracle.local/hello:latest";
 const CONTAINER: &str = "upgrade";
 /// Where the image with the new binary is mounted in a container of the node's own image.
 const MOUNT: &str = "/new";

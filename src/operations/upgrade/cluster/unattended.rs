@@ -2,8 +2,9 @@
 
 use super::progress::{NodeState, Progress, State};
 use super::{ClusterError, ClusterUpgrade};
-use crate::binary::{Binary, BinaryError};
-use crate::version::Version;
+use crate::stamp::own_version;
+use coracle_binary::ReadError;
+use coracle_binary::{Binary, Version};
 use coracle_client::Client;
 use coracle_host::folder_watch::Watch;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +45,7 @@ pub enum UnattendedError {
     #[error("some nodes are offline, or the servers need them")]
     NodesWait,
     #[error(transparent)]
-    Binary(#[from] BinaryError),
+    Binary(#[from] ReadError),
     #[error(transparent)]
     Cluster(#[from] ClusterError),
 }
@@ -139,7 +140,7 @@ impl Upgrader {
             client: self.client.clone(),
             data_dir: self.settings.data_dir.clone(),
             node: self.settings.node.clone(),
-            installed: Version::own(),
+            installed: own_version(),
             binaries,
             timeout: READY_TIMEOUT,
             keep_results: true,

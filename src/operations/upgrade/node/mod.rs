@@ -24,7 +24,7 @@ pub use process::node_process;
 pub use record::{Record, State};
 pub use skew::check_installed;
 
-use crate::binary::digest;
+use coracle_binary::file::digest;
 use error::in_file;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};

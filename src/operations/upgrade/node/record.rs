@@ -3,8 +3,9 @@
 //! the installed file decides.
 
 use super::error::{UpgradeError, in_file};
-use crate::Version;
-use crate::binary::digest;
+use crate::stamp::own_version;
+use coracle_binary::Version;
+use coracle_binary::file::digest;
 use coracle_host::if_found;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -205,7 +206,7 @@ mod tests {
     #[test]
     fn without_a_digest_the_version_decides() {
         for (version, expected) in [
-            (Version::own().to_string(), State::Installed),
+            (own_version().to_string(), State::Installed),
             ("v99.0.0".to_owned(), State::RolledBack),
         ] {
             let found = Record {

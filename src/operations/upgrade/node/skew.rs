@@ -2,7 +2,7 @@
 
 use super::error::{UpgradeError, in_file};
 use super::{Record, refuse};
-use crate::Version;
+use coracle_binary::Version;
 use coracle_records::skew::{self, SkewError};
 use std::fs::File;
 use std::path::Path;
@@ -39,7 +39,7 @@ mod tests {
     fn a_trial_ends_with_the_way_forward_if_the_installed_binary_is_too_old() {
         for (version, is_refused) in [("0.4.0+2026", false), ("0.0.1+2026", true), ("none", true)] {
             // A literal would be a second stamp in this test's own binary.
-            let content = format!("\n{}{version}\n", crate::stamp::PREFIX);
+            let content = format!("\n{}{version}\n", coracle_binary::version::PREFIX);
             let dir = tempfile::tempdir().unwrap();
             let record = Record {
                 state: State::OnTrial,

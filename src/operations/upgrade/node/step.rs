@@ -4,9 +4,9 @@
 use super::error::{UpgradeError, in_file};
 use super::process::{node_process, running_binary};
 use super::{Record, Request, total_timeout, upgrade_with_lease};
-use crate::binary::digest;
 use crate::cluster::{StepOutcome, StepReport, StepRequest};
 use anyhow::Context;
+use coracle_binary::file::digest;
 use coracle_host::mounts::{self, Mount};
 use coracle_host::processes;
 use nix::sched::{CloneFlags, setns};

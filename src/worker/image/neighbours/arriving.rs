@@ -2,8 +2,8 @@
 
 use super::choose::Choice;
 use super::messages::LayerState;
-use crate::digest::Digest;
 use crate::tar_record::RecordedLayer;
+use coracle_oci::digest::Digest;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

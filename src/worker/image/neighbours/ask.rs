@@ -2,8 +2,8 @@
 
 use super::choose::LayerReport;
 use super::{Answer, Neighbours, Question};
-use crate::digest::Digest;
 use crate::neighbours::messages::LayerState;
+use coracle_oci::digest::Digest;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::time::Duration;
 use tokio::time::Instant;

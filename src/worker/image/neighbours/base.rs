@@ -1,10 +1,10 @@
 //! Older layers as the base of a delta: their tar streams, one after the other, read from the unpacked files.
 
-use crate::digest::Digest;
 use crate::layers::Layers;
 use crate::tar_record::Content;
 use crate::tree;
 use coracle_delta::Base;
+use coracle_oci::digest::Digest;
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;

@@ -5,11 +5,11 @@ use super::messages::{Answer, FRAME_BYTES_MAX, Frame, LayerRequest, LayerState, 
 use super::pace::{self, Pace};
 use super::{ByteStream, ImageOffer};
 use crate::Images;
-use crate::digest::Digest;
 use crate::layers::Layers;
 use crate::pull::PullOptions;
 use crate::sources::Keyring;
 use crate::tar_record::{OnWait, RecordedLayer};
+use coracle_oci::digest::Digest;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -280,7 +280,7 @@ fn read_frames(
                 FRAME_BYTES_MAX
             }
         ];
-        let filled = crate::buffers::fill(&mut layer, &mut bytes)?;
+        let filled = coracle_oci::buffers::fill(&mut layer, &mut bytes)?;
         bytes.truncate(filled);
         if filled == 0 {
             return send(&Frame::End);

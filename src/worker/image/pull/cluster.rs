@@ -2,12 +2,13 @@
 
 use super::{ImageContent, Pull, PullOptions, PulledImage, WithoutRegistry};
 use crate::cluster_names::NameRule;
-use crate::digest::Digest;
 use crate::documents::Documents;
 use crate::image_offers::{StoredOffer, prove};
-use crate::manifest::{self, Configuration};
 use crate::neighbours::{Found, fetch_elsewhere, find_image};
-use crate::{ImageError, platform};
+use crate::platform;
+use coracle_oci::ImageError;
+use coracle_oci::digest::Digest;
+use coracle_oci::manifest::{self, Configuration};
 
 impl Pull<'_> {
     /// Takes an image that is named by its digest and that a node has imported. No registry has a say in that.

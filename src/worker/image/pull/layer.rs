@@ -2,16 +2,16 @@
 
 use super::Pull;
 use super::unpacking::unpack;
-use crate::digest::Digest;
 use crate::layers::ExpectedLayer;
-use crate::manifest::Descriptor;
 use crate::neighbours::{
     BASES_MAX, Choice, Claim, HOPS_MAX, LayerBase, LayerTransfer, Neighbours, NoGiver, choose,
     layer_reports,
 };
 use crate::registry::{RemoteImage, blob};
-use crate::{ImageError, Progress};
 use coracle_host::back_off;
+use coracle_oci::digest::Digest;
+use coracle_oci::manifest::Descriptor;
+use coracle_oci::{ImageError, Progress};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

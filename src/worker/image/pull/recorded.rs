@@ -4,7 +4,8 @@ use super::{NO_POD, Pull, PulledImage, WithoutRegistry};
 use crate::cluster_names::{Meaning, NameRule};
 use crate::documents::Documents;
 use crate::neighbours::find_image;
-use crate::{ImageError, Images, Keyring, Progress, Reference};
+use crate::{Images, Keyring};
+use coracle_oci::{ImageError, Progress, Reference};
 use std::sync::Arc;
 
 impl Images {

@@ -1,10 +1,11 @@
 //! Unpacks a layer while it arrives.
 
+use crate::Images;
 use crate::import::ProgressReader;
 use crate::layers::{ExpectedLayer, Layers};
 use crate::neighbours::Claim;
-use crate::{ImageError, Images, Progress};
 use bytes::Bytes;
+use coracle_oci::{ImageError, Progress};
 use futures::{Stream, StreamExt};
 use std::io::{self, Read};
 use std::sync::Arc;

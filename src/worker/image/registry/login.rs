@@ -3,9 +3,9 @@
 use super::challenge::Challenge;
 use super::retry;
 use super::session::{read_body, stall_message};
-use crate::ImageError;
 use crate::sources::{Credentials, Endpoint};
 use coracle_client::outside::{self, Redirects};
+use coracle_oci::ImageError;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use reqwest::{Client, Url};
 use std::time::Duration;

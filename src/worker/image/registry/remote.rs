@@ -3,12 +3,11 @@
 use super::blob;
 use super::session::{RegistryRequest, Session, read_body};
 use super::tokens::TokenCache;
-use crate::digest::Digest;
 use crate::documents::{INDEX_DEPTH_MAX, ManifestContent, ResolvedManifest, read_manifest};
-use crate::manifest::{self, Descriptor};
-use crate::reference::Reference;
 use crate::sources::{Credentials, Endpoint};
-use crate::{ImageError, media};
+use coracle_oci::digest::Digest;
+use coracle_oci::manifest::{self, Descriptor};
+use coracle_oci::{ImageError, Reference, media};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use std::collections::BTreeMap;

@@ -2,14 +2,11 @@
 
 use super::challenge::{self, Challenge};
 use super::login::{self, Realm};
-use super::range;
-use super::retry;
-use super::tls;
 use super::tokens::{Key, TokenCache};
-use crate::ImageError;
-use crate::media;
+use super::{range, retry, tls};
 use crate::sources::{Credentials, Endpoint};
 use coracle_client::outside::{self, OutsideError, certificate_error, with_causes};
+use coracle_oci::{ImageError, media};
 use http::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, RANGE, WWW_AUTHENTICATE};
 use reqwest::{Client, Method, Response, Url};
 use std::sync::Arc;

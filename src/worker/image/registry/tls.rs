@@ -1,9 +1,9 @@
 //! Creates the HTTP client for one endpoint with its TLS settings.
 
-use crate::ImageError;
 use crate::sources::{Endpoint, Tls};
 use coracle_client::outside::{Client, Options, Trust};
 use coracle_client::verified_tls;
+use coracle_oci::ImageError;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;

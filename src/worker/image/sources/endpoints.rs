@@ -2,7 +2,8 @@
 
 use super::registries::{Registries, Tls, rewrite};
 use super::{Credentials, Keyring};
-use crate::reference::{Reference, is_loopback};
+use coracle_oci::Reference;
+use coracle_oci::reference::is_loopback;
 
 /// The host of `docker.io`.
 const HUB_HOST: &str = "registry-1.docker.io";

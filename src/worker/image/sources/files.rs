@@ -1,8 +1,8 @@
 //! Reads the node's registry and credential files, once per pull.
 
 use super::{Endpoint, Keyring, Registries};
-use crate::ImageError;
 use coracle_object::text::{self, TextError};
+use coracle_oci::ImageError;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -133,8 +133,8 @@ fn read_first_existing(paths: &[PathBuf]) -> Result<Option<(&PathBuf, String)>, 
 mod tests {
     use super::super::endpoints;
     use super::*;
-    use crate::reference::Reference;
     use crate::{Credentials, Keyring};
+    use coracle_oci::Reference;
 
     #[test]
     fn credential_helpers_are_refused() {

@@ -10,7 +10,7 @@ mod tests;
 
 pub use header::{Header, Timestamp};
 
-use crate::buffers::{at_most, fill};
+use coracle_oci::buffers::{at_most, fill};
 use header::{BLOCK_BYTES, Block};
 use std::io::{self, Read};
 use tar::EntryType;

@@ -1,6 +1,7 @@
 //! Finds or pulls images for containers; pods that need the same image share one pull.
 
-use coracle_image::{Image, ImageError, Images, Keyring, PULLS, PulledImage};
+use coracle_image::{Images, Keyring, PULLS, PulledImage};
+use coracle_oci::{Image, ImageError};
 use coracle_shares::Pool;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -16,7 +17,7 @@ const BUILT_IN_PREFIX: &str = "coracle.local/";
 /// Result of a pull.
 #[derive(Debug, Clone)]
 pub struct PullResult {
-    pub result: Result<PulledImage, Arc<coracle_image::ImageError>>,
+    pub result: Result<PulledImage, Arc<coracle_oci::ImageError>>,
     /// Download time, without and with the time spent in the queue.
     pub took: Duration,
     pub took_with_queue: Duration,

@@ -13,4 +13,3 @@ pub(crate) mod settings;
 pub(crate) mod threshold;
 pub(crate) mod unplugged_disks;
 pub(crate) mod usage;
-pub(crate) mod walk;

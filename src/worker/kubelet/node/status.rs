@@ -82,7 +82,7 @@ pub struct Sources {
 pub fn node_status(
     fixed: &NodeProperties,
     state: &MachineState,
-    images: &[coracle_image::Image],
+    images: &[coracle_oci::Image],
     old: &NodeStatus,
     now_ms: i64,
 ) -> NodeStatus {
@@ -171,7 +171,7 @@ pub fn node_status(
     }
 }
 
-fn image_list(images: &[coracle_image::Image]) -> Vec<ContainerImage> {
+fn image_list(images: &[coracle_oci::Image]) -> Vec<ContainerImage> {
     let mut list: Vec<ContainerImage> = images
         .iter()
         .map(|image| ContainerImage {
@@ -296,7 +296,7 @@ async fn sync_status(
     fixed: &NodeProperties,
     node: Node,
     state: &MachineState,
-    images: &[coracle_image::Image],
+    images: &[coracle_oci::Image],
 ) -> Result<Node, ClientError> {
     let old = node.status.clone().unwrap_or_default();
     let new = node_status(fixed, state, images, &old, crate::pod::clock::now_ms());

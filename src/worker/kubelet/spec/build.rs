@@ -4,9 +4,10 @@ use super::budget::Budget;
 use super::env::{Inputs, environment};
 use super::expansion::{expand, unknown_variable};
 use super::pod_resources::limits_of;
-use super::security::SecurityPolicy;
-use super::{ConfigError, NodeInfo, Sources, command, compose, hostname, resources, security};
-use coracle_image::{ImageConfig, RootFs};
+use super::security::{self, SecurityPolicy};
+use super::{ConfigError, NodeInfo, Sources, command, compose, hostname, resources};
+use coracle_image::RootFs;
+use coracle_oci::ImageConfig;
 use coracle_profile::LogProfile;
 use coracle_runtime::{
     ContainerSpec, DOMAIN_NAME_SYSCTL, HOSTNAME_SYSCTL, Mount, Propagation, SandboxSpec,

@@ -4,7 +4,7 @@
 use super::ConfigError;
 use super::budget::{Budget, ENTRY_BYTES};
 use super::expansion::expand;
-use coracle_image::ImageConfig;
+use coracle_oci::ImageConfig;
 use k8s_openapi::api::core::v1::{Container, ExecAction};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Converts the options of a Compose service to parts of a container's specification.
 
 use super::{ConfigError, NodeInfo};
-use coracle_image::{HealthCheck, ImageConfig};
+use coracle_image::HealthCheck;
+use coracle_oci::ImageConfig;
 use coracle_records::compose::{
     ContainerOptions, Device, HealthCheckTiming, Hook, POD_OPTIONS, PodOptions, WORD_PREFIX,
 };

@@ -5,7 +5,7 @@ use super::budget::{Budget, ENTRY_BYTES};
 use super::expansion::{check_length, expand};
 use super::fields::{field, resource};
 use super::{ConfigError, NodeInfo, Sources};
-use coracle_image::ImageConfig;
+use coracle_oci::ImageConfig;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, EnvVarSource, FileKeySelector, Pod, Secret,
 };

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/>
 
 use super::ConfigError;
-use coracle_image::ImageConfig;
+use coracle_oci::ImageConfig;
 use coracle_runtime::apparmor::BuiltInProfile;
 use coracle_runtime::{Seccomp, Security};
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, SeccompProfile};

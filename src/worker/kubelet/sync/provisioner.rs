@@ -6,21 +6,22 @@
 
 use crate::sync::context::Context;
 use crate::volumes::claim_directory::create_directory;
-use crate::volumes::deleted;
-use crate::volumes::deleted::Return;
+use crate::volumes::deleted::{self, Return};
 use coracle_client::back_off::BackOff;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_client::recorder::Kind;
 use coracle_client::{DeleteParams, PatchType};
 use coracle_object::json_fields::FieldsMut;
+use coracle_object::local_volume::{directory_name, local_volume};
 use coracle_object::storage::{
     LOCAL_PATH_PROVISIONER, PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, check_supported,
 };
+use coracle_object::topology::HOSTNAME;
 use coracle_replication::deleted::Deletion;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,9 +32,6 @@ use tokio_util::sync::CancellationToken;
 /// Wait after a failure; it doubles each time.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_mins(1);
-const HOST_LABEL: &str = "kubernetes.io/hostname";
-/// Maximum length of a file name on Linux.
-const NAME_BYTES_MAX: usize = 255;
 
 /// Pending work, one entry per object. Bounded by the claims and volumes of this node.
 #[derive(Debug, Clone)]
@@ -170,7 +168,7 @@ pub fn host_of(volume: &PersistentVolume) -> Option<&str> {
         .match_expressions
         .as_ref()?
         .first()?;
-    (expression.key == HOST_LABEL)
+    (expression.key == HOSTNAME)
         .then(|| expression.values.as_ref()?.first().map(String::as_str))
         .flatten()
 }
@@ -245,47 +243,6 @@ fn reject(ctx: &Context, claim: &PersistentVolumeClaim, why: &str) {
 
     let recorder = ctx.recorder.with_component(LOCAL_PATH_PROVISIONER);
     recorder.record(about, Kind::Warning, "ProvisioningFailed", message);
-}
-
-fn directory_name(volume: &str, claim: &PersistentVolumeClaim) -> String {
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    let meta = &claim.metadata;
-    let name = format!("{volume}_{}_{}", text(&meta.namespace), text(&meta.name));
-    // API names are ASCII.
-    name.chars().take(NAME_BYTES_MAX).collect()
-}
-
-/// The PersistentVolume for a claim. `root` holds the directories of the node's volumes.
-pub fn local_volume(
-    name: &str,
-    claim: &PersistentVolumeClaim,
-    root: &Path,
-    node_name: &str,
-) -> Value {
-    let directory = root.join(directory_name(name, claim));
-    let meta = &claim.metadata;
-    let spec = claim.spec.clone().unwrap_or_default();
-    let requests = spec.resources.and_then(|r| r.requests).unwrap_or_default();
-    json!({
-        "apiVersion": "v1", "kind": "PersistentVolume",
-        "metadata": {
-            "name": name,
-            "annotations": {PROVISIONED_BY: LOCAL_PATH_PROVISIONER},
-        },
-        "spec": {
-            "capacity": {"storage": requests.get("storage")},
-            "accessModes": spec.access_modes,
-            "storageClassName": spec.storage_class_name,
-            "persistentVolumeReclaimPolicy": "Delete",
-            "volumeMode": "Filesystem",
-            // The type applies only to ephemeral volumes, which may start empty again.
-            "hostPath": {"path": directory, "type": "DirectoryOrCreate"},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [
-                {"key": HOST_LABEL, "operator": "In", "values": [node_name]}]}]}},
-            "claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim",
-                "namespace": meta.namespace, "name": meta.name, "uid": meta.uid},
-        },
-    })
 }
 
 async fn take_back(

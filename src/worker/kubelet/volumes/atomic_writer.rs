@@ -4,8 +4,8 @@
 //! pod sees (`key`) are symlinks to `..data/key`. An update writes a new directory and replaces `..data` by a rename.
 
 use super::{Ownership, VolumeError, create_dir, disk, if_found, set_mode};
-use crate::host::walk::walk;
 use crate::spec::volumes::File;
+use coracle_host::deep_walk::walk;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown, symlink};

@@ -3,6 +3,7 @@
 //! The container's first process is this binary. It waits for a byte in a file, and then becomes the command.
 
 use crate::host::dirs::Dirs;
+use coracle_records::claim_helper::HELPER_VERB;
 use coracle_runtime::{ContainerSpec, Mount};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -42,10 +43,8 @@ pub fn wrap(
             ..Mount::default()
         });
     }
-    spec.args.splice(
-        0..0,
-        [PROGRAM, crate::volumes::HELPER_VERB, STEP].map(str::to_owned),
-    );
+    spec.args
+        .splice(0..0, [PROGRAM, HELPER_VERB, STEP].map(str::to_owned));
     Ok(())
 }
 

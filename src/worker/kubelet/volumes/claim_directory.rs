@@ -7,9 +7,6 @@ use std::path::Path;
 /// Any user may write, as in k3s.
 const MODE: u32 = 0o777;
 
-/// Begins the name of a volume that `coracle volume adopt` has made of a deleted claim.
-pub const ADOPTED_PREFIX: &str = "pvc-adopted-";
-
 /// Durably, because a claim whose directory a power cut has undone would count as lost.
 pub fn create_directory(path: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(path)?;

@@ -2,11 +2,16 @@
 //! process then stays responsive, and can end.
 
 use super::Ownership;
-use super::compose::{self, ClaimMount, Request, attributes, down, import, stall, whole_claim};
+use super::compose::{self, ClaimMount, Request, down, import, stall, whole_claim};
 use super::nfs::program as nfs;
 use crate::volumes::await_attach;
 use coracle_host::back_off;
+use coracle_records::claim_helper::down::DELETE_VOLUMES;
+use coracle_records::claim_helper::import::{RECEIVE, SEND, WAIT};
+use coracle_records::claim_helper::whole_claim::{HOLD, RECEIVE_CLAIM, SEND_CLAIM, SETTLE};
+use coracle_records::claim_helper::{HELPER_VERB, binds};
 use coracle_runtime::subpath;
+use coracle_tree_archive::attributes;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::ffi::OsStr;
@@ -17,8 +22,6 @@ use std::path::Path;
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// The first argument of the child process.
-pub const VERB: &str = "volume-helper";
 /// Removes a mount; after it comes the mount point.
 const UNMOUNT: &str = "unmount";
 /// Applies `fsGroup`; after it come the directory, the group, and whether only a mismatch of the root counts.
@@ -75,7 +78,7 @@ pub fn main(arguments: &[String]) -> ExitCode {
         [await_attach::STEP, program, arguments @ ..] => {
             return await_attach::main(program, arguments);
         }
-        [import::SEND, root, path] => {
+        [SEND, root, path] => {
             let output = io::BufWriter::new(io::stdout().lock());
             import::send(Path::new(root), Path::new(path), output)
                 .map_err(|error| error.to_string())
@@ -84,16 +87,11 @@ pub fn main(arguments: &[String]) -> ExitCode {
             attributes::copy(Path::new(from), Path::new(to)).map_err(|error| error.to_string())
         }
         [PREPARE_CLAIM] => answer_claim_request().map_err(|error| error.to_string()),
-        [down::DELETE_VOLUMES, root, paths @ ..] => down::delete_volumes(Path::new(root), paths)
+        [DELETE_VOLUMES, root, paths @ ..] => down::delete_volumes(Path::new(root), paths)
             .map(|remainder| print!("{}", serde_json::json!(remainder)))
             .map_err(|error| error.to_string()),
-        [
-            step @ (compose::binds::PLACE | compose::binds::REPLACE),
-            root,
-            host,
-            binds,
-        ] => {
-            let replaces = *step == compose::binds::REPLACE;
+        [step @ (binds::PLACE | binds::REPLACE), root, host, binds] => {
+            let replaces = *step == binds::REPLACE;
             parse_binds(binds)
                 .and_then(|binds| {
                     compose::binds::place(Path::new(root), Path::new(host), &binds, replaces)
@@ -101,32 +99,32 @@ pub fn main(arguments: &[String]) -> ExitCode {
                 })
                 .map(|report| print!("{report}"))
         }
-        [compose::bind_targets::INSPECT, host, binds] => parse_binds(binds)
+        [binds::INSPECT, host, binds] => parse_binds(binds)
             .and_then(|binds| {
                 compose::bind_targets::inspect(Path::new(host), &binds)
                     .map_err(|error| error.to_string())
             })
             .map(|targets| println!("{}", serde_json::json!(targets))),
-        [import::WAIT, root] => import::wait(Path::new(root)).map_err(|error| error.to_string()),
-        [import::RECEIVE, root, path, replaces] => {
+        [WAIT, root] => import::wait(Path::new(root)).map_err(|error| error.to_string()),
+        [RECEIVE, root, path, replaces] => {
             let input = io::stdin().lock();
             import::receive(Path::new(root), Path::new(path), *replaces == "true", input)
                 .map(|kept| print!("{}", kept.unwrap_or_default().display()))
                 .map_err(|error| error.to_string())
         }
-        [whole_claim::HOLD, root, id] => {
+        [HOLD, root, id] => {
             whole_claim::hold(Path::new(root), id).map_err(|error| error.to_string())
         }
-        [whole_claim::SETTLE, root, id] => whole_claim::lock(Path::new(root), id)
+        [SETTLE, root, id] => whole_claim::lock(Path::new(root), id)
             .map(drop)
             .map_err(|error| error.to_string()),
-        [whole_claim::RECEIVE, root, id, replaces] => {
+        [RECEIVE_CLAIM, root, id, replaces] => {
             let input = stall::Watched::new(io::stdin().lock());
             whole_claim::receive(Path::new(root), id, *replaces == "true", input)
                 .map(|kept| print!("{}", kept.unwrap_or_default()))
                 .map_err(|error| error.to_string())
         }
-        [whole_claim::SEND, root, id] => {
+        [SEND_CLAIM, root, id] => {
             let output = io::BufWriter::new(stall::Watched::new(io::stdout().lock()));
             whole_claim::send(Path::new(root), id, output).map_err(|error| error.to_string())
         }
@@ -152,7 +150,7 @@ fn answer_claim_request() -> io::Result<()> {
 
 fn command(arguments: &[&OsStr]) -> Command {
     let mut command = Command::new(PROGRAM);
-    command.arg(VERB).args(arguments);
+    command.arg(HELPER_VERB).args(arguments);
     command.stdin(Stdio::null()).stdout(Stdio::null());
     command
 }

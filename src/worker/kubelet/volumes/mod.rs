@@ -32,7 +32,7 @@ pub(crate) mod tokens;
 
 pub use claims::{claim_name, paths as claim_paths, resolve as resolve_claims};
 pub(crate) use helper::prepare_claim;
-pub use helper::{VERB as HELPER_VERB, apply_in_child, main as helper_main, unmount};
+pub use helper::{apply_in_child, main as helper_main, unmount};
 pub use mount_table::is_mount_point;
 pub use object_versions::{Kind as WatchedKind, ObjectVersionWatcher};
 pub use ownership::Ownership;
@@ -45,10 +45,9 @@ pub use coracle_host::if_found;
 use coracle_runtime::{MappedDevice, Mount, subpath};
 use k8s_openapi::api::core::v1::VolumeDevice;
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// A volume could not be set up (`FailedMount`).
 #[derive(Debug, thiserror::Error)]

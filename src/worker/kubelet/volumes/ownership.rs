@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/#configure-volume-permission-and-ownership-change-policy-for-pods>
 
 use super::{VolumeError, disk, set_mode};
-use crate::host::walk::walk;
+use coracle_host::deep_walk::walk;
 use k8s_openapi::api::core::v1::Pod;
 use std::fs;
 use std::io::ErrorKind;

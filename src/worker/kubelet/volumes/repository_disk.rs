@@ -2,7 +2,7 @@
 
 use super::VolumePath;
 use crate::spec::backups::runs_backup_steps;
-use coracle_snapshots::MountPoints;
+use coracle_host::disks::mount_points::MountPoints;
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +28,7 @@ pub async fn variables(
     // The directory may be on a share that does not answer.
     let (directory, data_dir) = (place.path.clone(), data_dir.to_owned());
     let reading = coracle_containment::spawn_blocking(move || {
-        let host = MountPoints::read(&data_dir, Vec::new()).map_err(io::Error::other)?;
+        let host = MountPoints::read(&data_dir, Vec::new())?;
         let unmounted = host.unmounted(&directory).unwrap_or_default();
         let in_memory = if host.is_in_memory(&directory) {
             "yes"

@@ -4,22 +4,11 @@ use super::sockets;
 use crate::catalog::Protocol;
 use crate::overlay::VXLAN_PORT;
 use coracle_host::processes;
-use serde::{Deserialize, Serialize};
+use coracle_records::held_ports::HostListener;
 use std::io;
-use std::net::SocketAddr;
 
 /// The built-in ingress gives them up for a Service.
 const INGRESS_PORTS: [u16; 2] = [80, 443];
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostListener {
-    /// In lower case.
-    pub protocol: String,
-    pub address: SocketAddr,
-    /// The port is one of Coracle's. Only [`read_with_owners`] sets this.
-    #[serde(default)]
-    pub is_own: bool,
-}
 
 /// Leaves out the node's own ingress.
 pub fn read() -> io::Result<Vec<HostListener>> {

@@ -1,10 +1,10 @@
 //! Watches a mounted file system, and tells its claim when it is full, has errors or was repaired.
 
 use super::Volumes;
-use super::conditions::{Finding, condition, set_condition};
 use super::copy::LocalCopy;
 use crate::helper::device;
 use coracle_client::ClientError;
+use coracle_client::claim_conditions::{Finding, condition, set_condition};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use nix::sys::statvfs::{FsFlags, statvfs};
 use std::io;

@@ -1,6 +1,5 @@
 //! The node's part: one task for each copy on this node, and what the kubelet asks of them.
 
-mod conditions;
 mod copy;
 mod deletion;
 mod growth;
@@ -15,7 +14,6 @@ mod scrub_duty;
 mod supervisor;
 mod watchdog;
 
-pub use conditions::{Finding, set_condition};
 pub use growth::GrowthError;
 pub use inventory::{StoredCopy, stored_copies};
 

@@ -2,7 +2,7 @@
 
 use crate::admin::report::is_public_option;
 use crate::admin::service_file::{FILE, OPTIONS, variable};
-use crate::admin::setting_changes::SettingChanges;
+use coracle_verbs::setting_changes::SettingChanges;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// systemd and a shell would each read these in their own way.

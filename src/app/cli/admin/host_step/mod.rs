@@ -9,12 +9,9 @@ use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::output;
 use coracle_kubectl::print::table_args::OutputArgs;
-use coracle_records::host_step::HostStep;
+use coracle_records::host_step::{HostStep, LOG_LINES_MAX};
 use std::path::PathBuf;
 use std::process::ExitCode;
-
-/// The node keeps the answer in memory.
-pub const LOG_LINES_MAX: u32 = 10_000;
 
 pub fn main(arguments: &[String]) -> ExitCode {
     coracle_tls::install_default();

@@ -1,9 +1,9 @@
 //! The cluster's status, without the messages of applications.
 
 use super::source::{Host, ReadError, with_timeout};
-use crate::admin::status;
 use coracle_diagnosis::cluster::{ClusterStatus, ask};
 use coracle_kubectl::print::table::render;
+use coracle_verbs::status;
 
 pub fn describe(host: &Host) -> Result<String, ReadError> {
     with_timeout(async {

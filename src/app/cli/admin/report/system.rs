@@ -16,7 +16,7 @@ pub fn versions(host: &Host) -> String {
     [
         format!(
             "{} ({})\n",
-            crate::version::client_version(),
+            coracle_verbs::version::client_version(),
             std::env::consts::ARCH
         ),
         format!("time: {:.0}\n", jiff::Timestamp::now()),

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 const LONG_TIMEOUT: Duration = Duration::from_mins(10);
-const LOG: &str = r#"INFO coracle_cli::admin::up: the node is up node="boat"
+const LOG: &str = r#"INFO crate::admin::up: the node is up node="boat"
 WARN refused zqjoin, zqhub, zqconfig, zqlabel, zqstray, zqfuture, zqargument and zqvariable
 WARN the proxy refuses zqproxy; the registry refuses zq registry zq and zqdocker
 WARN cannot call https://zq.example/hooks/zq: timed out

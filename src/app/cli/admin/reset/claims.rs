@@ -1,8 +1,8 @@
 //! Names the claims whose data a reset deletes, and finds the claims and imported images that have no other copy.
 
-use crate::admin::volume::losses::Loss;
 use coracle_kubelet::ImageCopy;
 use coracle_node::membership::inquiry;
+use coracle_verbs::volume::losses::Loss;
 use coracle_volumes::deleted::is_set_aside;
 use coracle_volumes::{StoredCopy, stored_copies};
 use std::path::Path;

@@ -10,8 +10,7 @@ mod plugins;
 pub(crate) mod processes;
 mod report;
 
-use super::volume::losses::{self, Loss};
-use super::{confirm, host};
+use super::host;
 use anyhow::Context;
 use claims::Claims;
 use coracle_kubectl::{DATA_DIR, Outcome};
@@ -19,6 +18,8 @@ use coracle_kubelet::host::logs::collected::{self, CollectedLogs};
 use coracle_network::Network;
 use coracle_node::data_dir::host_record::HostRecord;
 use coracle_runtime::Runtime;
+use coracle_verbs::confirm;
+use coracle_verbs::volume::losses::{self, Loss};
 use report::Report;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,6 +1,5 @@
 //! Puts the request into the restored store, and the place where the repository is now.
 
-use crate::admin::volume::backup::{ClusterPlace, Place};
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,6 +7,7 @@ use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_records::cluster_backup::{ACCESS, NAME, NAMESPACE, ORDER, Order};
 use coracle_records::cluster_restore::{self, REQUEST, Request};
 use coracle_snapshots::Amendments;
+use coracle_verbs::volume::backup::{ClusterPlace, Place};
 use serde_json::Value;
 use std::path::Path;
 

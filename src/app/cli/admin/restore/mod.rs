@@ -6,17 +6,19 @@ mod amendments;
 mod progress;
 mod service;
 
+use super::host;
 use super::snapshot::restore::{self as snapshot, RestoreOptions};
-use super::volume::backup::{ClusterPlace, Place};
-use super::{confirm, host};
 use amendments::Contents;
 use anyhow::{Context, bail, ensure};
-use coracle_cluster_backup::{Repository, Snapshot};
+use coracle_cluster_backup::{download_snapshot, restore_config_files};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_node::ClusterConfig;
 use coracle_records::cluster_restore::Request;
+use coracle_repository::{Repository, Snapshot};
 use coracle_snapshots::Amendments;
+use coracle_verbs::confirm;
+use coracle_verbs::volume::backup::{ClusterPlace, Place};
 use service::Node;
 use std::path::Path;
 use std::process::ExitCode;
@@ -87,12 +89,14 @@ async fn restore_store(
 
     let directory = tempfile::tempdir_in(MEMORY_DIRECTORY).context(MEMORY_DIRECTORY)?;
     let file = directory.path().join("snapshot");
-    repository.download(chosen, &file).await.with_context(|| {
-        format!(
-            "cannot read snapshot {}; `coracle backup ls` lists the others for --snapshot",
-            chosen.id.short()
-        )
-    })?;
+    download_snapshot(&repository, chosen, &file)
+        .await
+        .with_context(|| {
+            format!(
+                "cannot read snapshot {}; `coracle backup ls` lists the others for --snapshot",
+                chosen.id.short()
+            )
+        })?;
     let contents = Contents::read(&file)?;
     let request = request(&contents.nodes, &args.keep_node)?;
     ask_for_consent(&mut args.options, chosen, &request, data_dir)?;
@@ -102,7 +106,7 @@ async fn restore_store(
     // The files come before the store: a node that starts without its manifests would take them for removed.
     let prepare = async |amendments: &mut Amendments<'_>| {
         contents.amend(amendments, &place, &request)?;
-        let files = repository.restore_config_files(chosen, node.config_dir());
+        let files = restore_config_files(&repository, chosen, node.config_dir());
         node.adopt_files(&files.await?, chosen)
     };
     let restored = snapshot::restore(&file, None, args.options, data_dir, prepare);

@@ -1,11 +1,11 @@
 //! Follows the leader's work on the request.
 
-use crate::admin::backup::counted;
 use anyhow::{Context, ensure};
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_client::{Client, PatchType, optional};
 use coracle_records::cluster_backup::NAMESPACE;
 use coracle_records::cluster_restore::{AGAIN, AGAIN_COMMAND, NAME, Progress, State};
+use coracle_verbs::backup::counted;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::json;

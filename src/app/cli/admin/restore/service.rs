@@ -1,17 +1,19 @@
 //! This board's node: its configuration, and its start by the service or in place of this command.
 
+use crate::Cli;
 use crate::admin::configure::flags;
 use crate::admin::configure::service::ServiceManager;
 use crate::admin::service_file::{self, FILE};
 use crate::admin::up::folders::CONFIG_DIR;
-use crate::{Cli, switches};
 use anyhow::{Context, ensure};
 use clap::{CommandFactory, Parser};
 use coracle_client::Client;
-use coracle_cluster_backup::{RestoredFiles, Snapshot};
+use coracle_cluster_backup::RestoredFiles;
 use coracle_host::if_found;
 use coracle_kubectl::DATA_DIR;
+use coracle_repository::Snapshot;
 use coracle_upgrade::node::{node_process, own_client};
+use coracle_verbs::switches;
 use std::ffi::OsString;
 use std::fs;
 use std::os::unix::process::CommandExt;

@@ -1,8 +1,8 @@
 //! Checks where `coracle snapshot save` writes, and remembers which directories had a disk of their own.
 
-use crate::admin::confirm;
+use coracle_host::disks::mount_points::MountPoints;
 use coracle_node::data_dir::private_file;
-use coracle_snapshots::MountPoints;
+use coracle_verbs::confirm;
 use nix::unistd::{AccessFlags, access};
 use std::path::{Path, PathBuf};
 

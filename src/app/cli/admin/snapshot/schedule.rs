@@ -1,6 +1,5 @@
 //! `coracle snapshot schedule`: edits the Secret with the schedule that all servers follow.
 
-use crate::admin::setting_changes::SettingChanges;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coracle_client::Client;
@@ -11,6 +10,7 @@ use coracle_object::json_fields::{FieldsMut, text};
 use coracle_snapshots::{
     RETENTION, SCHEDULE, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule, SnapshotKey,
 };
+use coracle_verbs::setting_changes::SettingChanges;
 use http::Method;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};

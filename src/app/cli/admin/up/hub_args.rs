@@ -1,11 +1,13 @@
 //! The options that make a cluster a hub, or a site of one.
 
-use crate::admin::release::seconds;
 use anyhow::Context;
 use coracle_hub::protocol::{HubAddress, KEEP_ALIVE_SECONDS, KEEP_ALIVE_SECONDS_MAX};
-use coracle_hub::token::Token;
-use coracle_hub::{Access, HubSettings, Options, SiteSettings};
-use coracle_object::names::check_label;
+use coracle_hub::{HubSettings, Options, SiteSettings};
+use coracle_hub_api::Access;
+use coracle_records::join_token::text::Token;
+use coracle_verbs::release::seconds;
+use coracle_verbs::setting_flags;
+use coracle_verbs::site::approval::parse_site_name;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -124,7 +126,7 @@ impl HubArgs {
 
     pub(super) fn token(&self) -> Result<Token, anyhow::Error> {
         let text = match &self.hub_token_file {
-            Some(file) => super::sign_in_args::read(file).context("--hub-token-file")?,
+            Some(file) => setting_flags::read(file).context("--hub-token-file")?,
             None => self.hub_token.clone().context(
                 "--hub-address needs --hub-token or --hub-token-file; run `coracle site token create` on the hub",
             )?,
@@ -134,16 +136,12 @@ impl HubArgs {
     }
 }
 
-pub(crate) fn parse_site_name(text: &str) -> Result<String, String> {
-    check_label(text).map(|()| text.to_owned())
-}
-
 fn parse_channel(text: &str) -> Result<String, String> {
     if text == "hub" {
         return Err(
             "a hub reads its channel from a directory, a web server or a registry".to_owned(),
         );
     }
-    crate::admin::release::checked::<coracle_releases::Source>(text)
+    super::release_args::checked::<coracle_releases::Source>(text)
         .map_err(|error| format!("{error:#}"))
 }

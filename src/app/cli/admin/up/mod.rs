@@ -14,6 +14,7 @@ mod node_flags;
 pub(crate) mod node_name;
 pub(crate) mod power_hold;
 pub mod pressure_args;
+pub mod release_args;
 pub(crate) mod sign_in_args;
 pub(crate) mod status_file;
 pub(crate) mod stop_signals;

@@ -131,7 +131,7 @@ pub struct NodeFlags {
     #[command(flatten)]
     pub sign_in: sign_in_args::SignInArgs,
     #[command(flatten)]
-    pub releases: crate::admin::release::FollowArgs,
+    pub releases: super::release_args::FollowArgs,
     #[command(flatten)]
     pub hub: super::hub_args::HubArgs,
 }

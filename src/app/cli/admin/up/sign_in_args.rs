@@ -3,8 +3,9 @@
 use anyhow::{Context, anyhow};
 use coracle_api::AuthenticationConfig;
 use coracle_object::{decode, documents};
+use coracle_verbs::setting_flags::read;
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Sign-in, on servers")]
@@ -49,14 +50,6 @@ pub struct SignInArgs {
         requires = "oidc_issuer_url"
     )]
     oidc_signing_algs: Vec<String>,
-}
-
-/// Reads a configuration or a bundle of certificates.
-pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
-    /// Enough for a bundle of all public authorities.
-    const BYTES_MAX: u64 = 4 << 20;
-    coracle_kubectl::manifest::read_file(path, BYTES_MAX)
-        .with_context(|| format!("cannot read {}", path.display()))
 }
 
 impl SignInArgs {

@@ -2,6 +2,7 @@
 
 use crate::admin::host;
 use anyhow::Context;
+use coracle_binary::{Binary, Version};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::print::table::render;
 use coracle_mesh::Role;
@@ -10,7 +11,6 @@ use coracle_upgrade::cluster::{
     ClusterError, ClusterUpgrade, NodeState, Progress, State, current_holder,
 };
 use coracle_upgrade::node::{node_process, own_client};
-use coracle_upgrade::{Binary, Version};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;

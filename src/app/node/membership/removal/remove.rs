@@ -2,7 +2,6 @@
 //! tokens it knew.
 
 use super::{RemovedNode, RemovedNodes, RemovedNodesList, secret};
-use crate::membership::join_policy::KEY_ANNOTATION;
 use crate::pki::{AUTHORITY, TOKEN_KEYS};
 use coracle_agent_cache::references;
 use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType};
@@ -10,7 +9,7 @@ use coracle_mesh::identity::token_keys::TokenKeys;
 use coracle_mesh::{PeerId, Role};
 use coracle_raft::{MemberError, MembershipControl};
 use coracle_records::join_token::JoinToken;
-use coracle_records::node::is_server;
+use coracle_records::node::{KEY_ANNOTATION, is_server};
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use serde_json::json;
 use std::collections::BTreeSet;

@@ -4,10 +4,10 @@
 //! starts, so that it never accepts the old credentials.
 
 use super::{FILE, RemovedNode, RemovedNodes, secret};
+use crate::ClusterConfig;
 use crate::data_dir::private_file;
 use crate::generation::{config_map, open_orders};
 use crate::pki::{AUTHORITY, TOKEN_KEYS};
-use crate::{ClusterConfig, KEY_ANNOTATION};
 use anyhow::Context;
 use coracle_hub::restore::HubSnapshot;
 use coracle_mesh::generation::Generation;
@@ -17,6 +17,7 @@ use coracle_mesh::{PeerId, Role, TimeFloor};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_records::console_device;
 use coracle_records::join_token::JoinToken;
+use coracle_records::node::KEY_ANNOTATION;
 use coracle_snapshots::Amendments;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;

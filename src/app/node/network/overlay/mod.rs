@@ -6,12 +6,12 @@ mod status_socket;
 pub use nodes::place;
 pub use status_socket::read_report;
 
-use crate::membership::join_policy::KEY_ANNOTATION;
 use crate::{ClusterRanges, Node, NodeConfig};
 use coracle_client::Client;
 use coracle_mesh::PeerId;
 use coracle_network::Network;
 use coracle_network::overlay::{Overlay, OverlayConfig, Range, RemoteNode, device_name, pod_mtu};
+use coracle_records::node::KEY_ANNOTATION;
 use nodes::MESH_ANNOTATION;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,6 +1,5 @@
 //! The cluster's nodes with their addresses and pod networks, for the overlay.
 
-use crate::membership::join_policy::KEY_ANNOTATION;
 use crate::network::path_checks::METERED_LABEL;
 use crate::network::pod_networks::check_agent_networks;
 use crate::network::ranges::ClusterRanges;
@@ -10,7 +9,7 @@ use coracle_client::informer::{Event, Scope, informer};
 use coracle_mesh::PeerId;
 use coracle_mesh::identity::write_private;
 use coracle_network::overlay::{Range, RemoteNode};
-use coracle_records::node::SERVER_LABEL;
+use coracle_records::node::{KEY_ANNOTATION, SERVER_LABEL};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1;
 use std::collections::BTreeMap;

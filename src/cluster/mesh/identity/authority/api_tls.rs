@@ -2,9 +2,10 @@
 
 use super::{Authority, SERVER};
 use crate::identity::IdentityError;
-use crate::identity::certificate::{certificates, not_after};
+use crate::identity::certificate::not_after;
 use crate::identity::files::Credential;
 use crate::identity::time_floor::TimeFloor;
+use coracle_tls::certificate::certificates;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;

@@ -109,7 +109,8 @@ fn covers(name: &str, own: &str) -> bool {
 mod tests {
     use super::*;
     use crate::identity::authority::root::distinguished_name;
-    use crate::identity::{CertificateSubject, certificates, read_facts, read_subject};
+    use crate::identity::{CertificateSubject, read_facts, read_subject};
+    use coracle_tls::certificate::certificates;
     use rcgen::KeyPair;
 
     const GRANT: ApprovedUsage = ApprovedUsage {

@@ -14,14 +14,15 @@ pub use approved::ApprovedUsage;
 pub use rotation::AUTHORITY_FILES;
 
 use super::certificate::{
-    CertificateSubject, NODE_PREFIX, NODES, SERVERS, WITNESS, certificates, fingerprint,
-    has_authority_key_id, is_signed_by, members,
+    CertificateSubject, NODE_PREFIX, NODES, SERVERS, WITNESS, has_authority_key_id, is_signed_by,
+    members,
 };
 use super::files::{Credential, make_private_directory, read, read_text, write, write_private};
 use super::signed_message::signed_text;
 use super::{IdentityError, ServerNames};
 use crate::identity::peer::PeerId;
 use crate::identity::time_floor::UnixSeconds;
+use coracle_tls::certificate::{certificates, fingerprint};
 use parking_lot::RwLock;
 use rcgen::{
     CertificateParams, CertificateSigningRequestParams, ExtendedKeyUsagePurpose, Issuer, KeyPair,

@@ -119,7 +119,8 @@ fn remove(path: &Path) -> Result<(), IdentityError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::{NodeIdentity, NodeSubject, certificates, is_signed_by};
+    use crate::identity::{NodeIdentity, NodeSubject, is_signed_by};
+    use coracle_tls::certificate::certificates;
 
     #[test]
     fn the_next_one_signs_and_the_last_one_is_trusted_until_it_is_let_go() {

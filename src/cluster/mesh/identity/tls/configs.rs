@@ -2,9 +2,8 @@
 
 use super::verify::{PinnedVerifier, Verifier};
 use crate::identity::time_floor::TimeFloor;
-use crate::identity::{
-    CertificateFacts, Credential, IdentityError, certificates, fingerprint, read_facts,
-};
+use crate::identity::{CertificateFacts, Credential, IdentityError, read_facts};
+use coracle_tls::certificate::{certificates, fingerprint};
 use coracle_tls::provider;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;

@@ -6,7 +6,8 @@
 
 use crate::identity::peer::PeerId;
 use crate::identity::time_floor::TimeFloor;
-use crate::identity::{CertificateFacts, fingerprint, read_facts};
+use crate::identity::{CertificateFacts, read_facts};
+use coracle_tls::certificate::fingerprint;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};

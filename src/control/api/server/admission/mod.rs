@@ -34,7 +34,7 @@ pub(super) use request::AdmissionRequest;
 pub(super) use webhooks::Webhooks;
 
 use super::budgets::request::charge_more;
-use super::{flow_control, sites};
+use super::flow_control;
 use crate::Api;
 use crate::kinds::{Kind, Subresource, fields, pod_is_mirror, qualified};
 use crate::server::authn::certificate_requests;
@@ -44,6 +44,7 @@ use coracle_object::footprint::Footprint;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::{json_text, topology};
 use coracle_records::annotations::API_ADDRESS_CLASS;
+use coracle_records::site;
 use coracle_store::Key;
 use serde_json::Value;
 
@@ -68,7 +69,7 @@ impl Api {
             ("", "pods") => self.admit_pod(kind, object),
             ("", "secrets") => Ok(protected_state::check(call, &Value::Null, object)),
             ("", "configmaps") => self.check_order(call, &Value::Null, object),
-            (sites::GROUP, sites::PLURAL) => {
+            (coracle_records::site::GROUP, site::PLURAL) => {
                 self.check_site_approval(call.user, &Value::Null, object)
             }
             ("", "services") => {
@@ -137,7 +138,7 @@ impl Api {
         let verdict = match (kind.group, kind.plural, part) {
             ("", "secrets", None) => Ok(protected_state::check(call, before, object)),
             ("", "configmaps", None) => self.check_order(call, before, object),
-            (sites::GROUP, sites::PLURAL, None) => {
+            (coracle_records::site::GROUP, site::PLURAL, None) => {
                 self.check_site_approval(call.user, before, object)
             }
             // A status update can change annotations too.

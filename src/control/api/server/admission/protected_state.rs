@@ -6,6 +6,7 @@ use crate::server::request::call::Call;
 use crate::server::sites::{self, HUB_USER};
 use crate::status::{ApiError, ApiResult};
 use coracle_object::json_fields::{Fields, text};
+use coracle_records::site;
 use serde_json::Value;
 
 const NAMESPACE: &str = "kube-system";
@@ -34,7 +35,7 @@ const OWNERS: &[Owner] = &[
         user: HUB_USER,
         secret_prefix: "coracle-hub-state",
         record_prefix: "coracle-hub-",
-        plural: Some(sites::PLURAL),
+        plural: Some(site::PLURAL),
         refusal: "only the --hub options of a server change the settings and keys of a hub or a site",
     },
     // Such a Secret names the user as whom the leader acts.
@@ -83,7 +84,7 @@ impl AdmissionRequest<'_> {
         OWNERS.iter().any(|owner| {
             self.user.name == owner.user
                 && (self.namespace == NAMESPACE && self.name.starts_with(owner.record_prefix)
-                    || self.kind.group == sites::GROUP && owner.plural == Some(&*self.kind.plural))
+                    || self.kind.group == site::GROUP && owner.plural == Some(&*self.kind.plural))
         })
     }
 

@@ -22,6 +22,7 @@ use crate::server::authn::impersonate;
 use crate::server::sites;
 use crate::status::{ApiError, json_response};
 use axum::body::Body;
+use coracle_records::site;
 use http::{HeaderValue, Method, Request, Response, Uri, header};
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -222,7 +223,7 @@ fn changes_permissions(attributes: &Attributes, target: &Target, by_node: bool) 
     is_write
         && match (&*resource.group, &*resource.resource) {
             (GROUP, _) => true,
-            ("", "nodes") | (sites::GROUP, sites::PLURAL) => part.is_empty(),
+            ("", "nodes") | (site::GROUP, site::PLURAL) => part.is_empty(),
             ("", "secrets") => {
                 let begins = |start: &&str| resource.name.starts_with(start);
                 resource.namespace == "kube-system"

@@ -1,21 +1,14 @@
 //! On a hub: admission of changes to a Site's approval.
 
-use super::{GROUP, PLURAL};
 use crate::kinds::Kind;
 use crate::server::authz::rbac::rules::{Attributes, Resource};
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, User};
 use coracle_object::json_fields::text;
+use coracle_records::site::{FORGET_ANNOTATION, GROUP, PLURAL};
 use serde_json::Value;
 
 const APPROVAL: &str = "/spec/approval";
-/// If it is the Site's UID, the revoked Site may be deleted. Changing it needs the verb `approve`.
-/// - On: Site
-/// - Set by: `site rm --force`
-/// - Section: Names that Coracle sets
-///
-/// The value is the UID, so that a copy of the object is protected again.
-pub const FORGET_ANNOTATION: &str = "coracle.dev/site-forget";
 
 fn forget_mark(site: &Value) -> Option<&str> {
     site.pointer("/metadata/annotations")?

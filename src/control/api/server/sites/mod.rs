@@ -7,7 +7,6 @@ mod approval;
 mod from_hub;
 mod to_site;
 
-pub use approval::FORGET_ANNOTATION;
 pub(crate) use approval::check_deletion;
 pub(crate) use from_hub::{VIEWERS, is_from_hub, is_viewer};
 pub(crate) use to_site::site_of;
@@ -15,8 +14,6 @@ pub use to_site::{Permission, SiteProxy};
 
 use crate::status::ApiError;
 
-pub const GROUP: &str = "coracle.dev";
-pub const PLURAL: &str = "sites";
 /// The user of a server's own part that runs the hub or dials it.
 pub const HUB_USER: &str = "system:coracle:hub";
 

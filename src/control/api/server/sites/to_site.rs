@@ -1,11 +1,12 @@
 //! On a hub: authorizes requests below `sites/NAME/proxy`.
 
-use super::{Access, GROUP, PLURAL};
+use super::Access;
 use crate::server::authz::rbac::rules::{Attributes, Resource};
 use crate::server::request::Target;
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, User};
 use axum::body::Body;
+use coracle_records::site::{GROUP, PLURAL};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use std::sync::{Arc, Weak};

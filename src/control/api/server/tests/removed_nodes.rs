@@ -3,7 +3,8 @@
 use super::server;
 use crate::server::authn::authenticate::ClientCertificate;
 use axum::body::Body;
-use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject, certificates};
+use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject};
+use coracle_tls::certificate::certificates;
 use http::Request;
 use std::collections::BTreeSet;
 use tokio::sync::watch;

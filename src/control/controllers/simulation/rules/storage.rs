@@ -2,9 +2,9 @@
 
 use super::{is_quota_exceeded, named};
 use crate::cluster_state::{ClusterState, controller, key};
-use crate::replacement::STOPPED_FOR;
 use coracle_object::storage::{PROVISIONED_BY, RESERVED_FOR_JOB, SELECTED_NODE};
 use coracle_object::volume_matching::{find_volume, refers_to};
+use coracle_records::replacement::STOPPED_FOR;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::BTreeSet;
 

@@ -10,7 +10,7 @@ pub(crate) mod swap;
 mod users;
 pub(crate) mod workloads;
 
-pub use workloads::{STOPPED_FOR, claims_of_pod};
+use coracle_records::replacement::STOPPED_FOR;
 
 use crate::action::{Action, ERROR, Plan, Target};
 use crate::clock;

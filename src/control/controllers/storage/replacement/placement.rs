@@ -2,9 +2,9 @@
 
 use super::{Replacement, annotation, patch, volume_name, volume_of};
 use crate::action::Action;
-use crate::backups::nodes_with_data;
 use crate::cluster_state::key;
 use crate::storage::replicated::is_open;
+use coracle_backup_jobs::schedule::nodes_with_data;
 use coracle_object::json_fields::{FieldsMut, list};
 use coracle_object::storage::{LOCAL_PATH_PROVISIONER, PROVISIONED_BY, SELECTED_NODE};
 use k8s_openapi::api::batch::v1::Job;

@@ -3,43 +3,18 @@
 use super::annotation;
 use crate::action::{Action, Target};
 use crate::cluster_state::{ClusterState, PodView, controller};
-use coracle_object::json_fields::{FieldsMut, integer, list, text};
+use coracle_object::json_fields::{FieldsMut, integer, text};
+use coracle_object::storage::claims_of_pod;
+use coracle_records::replacement::STOPPED_FOR;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-/// The claim for which the workload was stopped. The leader scales it up again when the claim's replacement has ended.
-/// - On: Workload
-/// - Set by: The leader; editor
-/// - Section: Names that Coracle sets
-pub const STOPPED_FOR: &str = "coracle.dev/stopped-for";
 /// The number of replicas to which a workload with `stopped-for` returns.
 /// - On: Workload
 /// - Set by: The leader; editor
 /// - Section: Names that Coracle sets
 const REPLICAS_BEFORE: &str = "coracle.dev/replicas-before";
-
-/// The claims of the workload's pod that has this claim, or `None` if no pod has it.
-pub fn claims_of_pod(workload: &Value, claim: &str) -> Option<Vec<String>> {
-    let prefixes: Vec<String> = list(workload, "/spec/volumeClaimTemplates")
-        .iter()
-        .map(|template| text(template, "/metadata/name"))
-        .map(|template| format!("{template}-{}-", text(workload, "/metadata/name")))
-        .collect();
-    let ordinal = prefixes
-        .iter()
-        .find_map(|prefix| claim.strip_prefix(prefix)?.parse::<u32>().ok());
-
-    let named = list(workload, "/spec/template/spec/volumes")
-        .iter()
-        .map(|volume| text(volume, "/persistentVolumeClaim/claimName").to_owned())
-        .filter(|name| !name.is_empty());
-    let from_templates = prefixes
-        .iter()
-        .map(|prefix| format!("{prefix}{}", ordinal.unwrap_or_default()));
-    let claims: Vec<String> = named.chain(from_templates).collect();
-    claims.iter().any(|name| name == claim).then_some(claims)
-}
 
 /// Whether the pod ends when its Deployment or StatefulSet is scaled to zero.
 pub fn is_scalable(state: &ClusterState, pod: &PodView) -> bool {

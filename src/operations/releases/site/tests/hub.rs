@@ -1,8 +1,9 @@
 //! A hub can delay a release, and nothing else.
 
 use super::*;
-use crate::channel::{Blob, File, Role};
-use crate::hub::{Allowance, Allowed};
+use coracle_channel::Blob;
+use coracle_channel::channel::{File, Role};
+use coracle_channel::target::{Allowance, Allowed};
 
 const WAVE: u8 = 50;
 

@@ -6,12 +6,13 @@ mod simulation;
 
 use super::choice::{BlockedReason, Situation, Standing};
 use super::error::SiteError;
-use super::judge::{Baseline, Fault, Judge, LAST_RUN, Observation, Pods, name};
+use super::judge::{Baseline, Fault, Judge, LAST_RUN, Observation, Pods};
 use super::plan::{Plan, Survey, Wanted, is_skipped, must_be_replaced};
-use super::pod_specs::{add_checksums, job_outline};
 use super::state::{Nodes, Retry, State, Verdict};
-use super::{Requests, Settings, delivery};
-use crate::channel::{Channel, ImagePlatform, Release, SignedImage, Withdrawal};
+use super::{Settings, delivery};
+use coracle_channel::channel::{Channel, ImagePlatform, Release, SignedImage, Withdrawal};
+use coracle_channel::pod_specs::{add_checksums, job_outline, name};
+use coracle_channel::requests::Requests;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -62,7 +63,7 @@ fn an_undone_release_is_tried_again_only_with_other_values() {
     }
     assert!(state.choose(&situation).is_none());
 
-    let table = json!({"role": crate::channel::Role::Sites, "content": crate::channel::Blob::default(), "encodings": []});
+    let table = json!({"role": coracle_channel::channel::Role::Sites, "content": coracle_channel::Blob::default(), "encodings": []});
     let channel = situation.channel.as_mut().unwrap();
     channel.releases[2]
         .files

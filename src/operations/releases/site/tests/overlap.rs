@@ -1,11 +1,12 @@
 //! Tests of a trial that replaces one workload with another.
 
 use super::release;
-use crate::site::judge::{Fault, Judge, Observation, Pods, name};
+use crate::site::judge::{Fault, Judge, Observation, Pods};
 use crate::site::network_policies::{Direction, Transition};
 use crate::site::overlap::{Overlap, successors};
 use crate::site::plan::{Plan, Survey, Wanted};
 use crate::site::state::{State, Verdict};
+use coracle_channel::pod_specs::name;
 use coracle_manifests::manifest::RELEASE;
 use coracle_manifests::objects::ORIGIN;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Finds the published ports and routes of live objects, and where HTTP is known to be spoken. No I/O.
 
-use crate::site::judge::name_of;
+use coracle_channel::pod_specs::name_of;
 use coracle_diagnosis::cluster::is_ignored;
 use coracle_diagnosis::problem::ObjectName;
 use coracle_manifests::manifest::ObjectId;

@@ -5,7 +5,7 @@ mod entrances;
 use super::Site;
 use super::judge::{Fault, UNANSWERED};
 use super::observe::{pods_of, selected_pods};
-use super::pod_specs::{containers, template};
+use coracle_channel::pod_specs::{containers, template};
 use coracle_client::ClientError;
 use coracle_ingress::is_failure;
 use coracle_manifests::manifest::{ObjectId, RELEASE};

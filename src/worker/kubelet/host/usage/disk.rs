@@ -1,6 +1,6 @@
 //! Measures a directory's disk usage like du(1), with limits.
 
-use crate::host::walk::walk;
+use coracle_host::deep_walk::walk;
 use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -5,9 +5,10 @@
 
 use super::growth::{GrownClaim, Growth, Sample};
 use crate::host::usage::{filesystem, measure_all};
-use crate::volumes::claim_directory::{ADOPTED_PREFIX, claim_of_directory};
+use crate::volumes::claim_directory::claim_of_directory;
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
+use coracle_object::local_volume::ADOPTED_PREFIX;
 use coracle_volumes::deleted::DeletedClaims;
 use serde::{Deserialize, Serialize};
 use std::io;

@@ -35,7 +35,7 @@ pub fn bytes_to_free(capacity: u64, available: u64, high_percent: u8, low_percen
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coracle_image::{Image, ImageConfig};
+    use coracle_oci::{Image, ImageConfig};
 
     #[test]
     fn unused_longest_first_and_never_those_in_use_young_or_pinned() {

@@ -2,7 +2,8 @@
 
 use crate::resources::imported_images::ImportedImages;
 use coracle_client::Client;
-use coracle_image::{Image, WantedImages};
+use coracle_image::WantedImages;
+use coracle_oci::Image;
 use coracle_records::imported_images::{Record, WANTED_PATH};
 use http::Method;
 use std::sync::Arc;
@@ -68,7 +69,7 @@ impl Needs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coracle_image::ImageConfig;
+    use coracle_oci::ImageConfig;
     use coracle_records::imported_images::{Cause, ImportedImage, Shortage};
 
     #[test]

@@ -132,7 +132,7 @@ pub fn note_copies(config: &Config, record: Option<&Record>, here: &[LocalImport
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coracle_image::{Image, ImageConfig};
+    use coracle_oci::{Image, ImageConfig};
     use coracle_records::imported_images::ImportedImage;
 
     #[test]

@@ -6,7 +6,7 @@ use crate::spec::budget::{Budget, ENTRY_BYTES};
 use crate::spec::build::PROBE_COPIES;
 use crate::spec::compose::{SecretWords, readiness_probe, start_period};
 use crate::sync::worker::Worker;
-use coracle_image::Image;
+use coracle_oci::Image;
 use coracle_records::compose::ContainerOptions;
 use k8s_openapi::api::core::v1::Container;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@ use crate::sync::worker::Worker;
 use crate::volumes::compose::{ClaimMount, Request, SeedSource};
 use crate::volumes::{self, VolumePath};
 use coracle_client::Client;
-use coracle_image::Image;
+use coracle_oci::Image;
 use coracle_records::compose::{CLAIM, ContainerOptions, Seed};
 use coracle_records::compose_runs::KEY_VOLUME;
 use coracle_records::compose_volumes::{VOLUMES_FROM, VolumesFrom};

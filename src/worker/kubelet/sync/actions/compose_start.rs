@@ -5,7 +5,7 @@ use crate::pod::clock::now_ms;
 use crate::pod::record::Blocked;
 use crate::sync::worker::Worker;
 use coracle_client::status_texts::{AWAITS_DEPENDENCIES, DEPENDENCIES_WAIT_SECONDS};
-use coracle_image::Image;
+use coracle_oci::Image;
 use coracle_records::compose::{Condition, Dependency, PodOptions, SERVICE};
 use coracle_records::compose_runs::{PREFLIGHT, PREFLIGHT_FAILED, PREFLIGHT_FILES};
 use k8s_openapi::api::core::v1::Container;

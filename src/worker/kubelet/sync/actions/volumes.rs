@@ -13,7 +13,7 @@ use crate::spec::volumes::{Plan, used_volumes};
 use crate::sync::worker::Worker;
 use crate::volumes::disks::{self, DISK_NOT_MOUNTED};
 use crate::volumes::{self, Ownership, VolumeError, VolumePath};
-use coracle_image::{Image, ImageConfig};
+use coracle_oci::{Image, ImageConfig};
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,24 +1,10 @@
 //! Looks at the paths of direct binds before a restore replaces them. It runs in a pod that has the board's `/`.
 
 use coracle_host::if_found;
+use coracle_records::claim_helper::binds::Target;
 use coracle_records::compose_binds::DirectBind;
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
-
-/// The helper's step; after it come the directory that stands for the board's `/`, and the binds as JSON. It prints their
-/// [`Target`]s as JSON.
-pub const INSPECT: &str = "inspect-binds";
-
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Target {
-    /// Without links.
-    pub path: String,
-    pub has_files: bool,
-    /// Why it cannot be replaced.
-    pub obstacle: Option<String>,
-}
 
 pub(crate) fn inspect(host: &Path, binds: &[DirectBind]) -> io::Result<Vec<Target>> {
     let mut mount_points = Vec::new();

@@ -2,22 +2,16 @@
 //!
 //! Each bind arrives whole or not at all, no file of the board is deleted, and an interrupted run can be repeated.
 
-use super::archive::{self, Tree};
 use super::claim::{Claim, is_empty, rename};
 use super::import::has_data;
 use super::{Error, down, metadata};
 use crate::volumes::{disk, if_found};
 use coracle_records::compose_binds::DirectBind;
+use coracle_tree_archive::Tree;
 use std::fs;
 use std::io::{self, BufReader, BufWriter};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-/// The helper's step; after it come the claim's directory, the directory that stands for the board's `/`, and the binds as JSON.
-/// It prints a [`Report`], and changes nothing if a writable bind has other files.
-pub const PLACE: &str = "place-binds";
-/// The same, but those files move to `SOURCE.replaced-NUMBER`.
-pub const REPLACE: &str = "replace-binds";
 
 #[derive(Default)]
 pub(crate) struct Report {
@@ -158,12 +152,13 @@ impl Move {
         let (reading, writing) = io::pipe().map_err(disk("copy", &self.source))?;
 
         std::thread::scope(|scope| {
-            let packing = scope.spawn(move || tree.pack(BufWriter::new(writing)));
+            let packing = scope.spawn(move || Ok(tree.pack(BufWriter::new(writing))?));
             let mut reading = BufReader::new(reading);
-            let unpacked = archive::unpack(&mut reading, staging).and_then(|is_complete| {
-                // The archive's padding follows its last entry.
-                io::copy(&mut reading, &mut io::sink()).map(|_| is_complete)
-            });
+            let unpacked =
+                coracle_tree_archive::unpack(&mut reading, staging).and_then(|is_complete| {
+                    // The archive's padding follows its last entry.
+                    io::copy(&mut reading, &mut io::sink()).map(|_| is_complete)
+                });
             drop(reading);
 
             let packed = packing.join().unwrap_or(Err(Error::Incomplete));
@@ -179,22 +174,22 @@ impl Move {
         staging: &Path,
         replaces: bool,
     ) -> Result<Option<String>, Error> {
-        let copy = archive::unpacked(staging);
+        let copy = coracle_tree_archive::unpacked(staging);
         let inode = copy.symlink_metadata().map_err(disk("read", &copy))?.ino();
         fs::write(&self.note, inode.to_string()).map_err(disk("write", &self.note))?;
         claim.sync()?;
 
         if replaces && !self.is_free()? {
             let exchanged =
-                coracle_relocation::tree::sync(staging).and_then(|()| self.exchange(&copy));
+                coracle_host::exchange::sync(staging).and_then(|()| self.exchange(&copy));
             return Ok(Some(exchanged.map_err(disk("replace", &self.target))?));
         }
 
         // Both changes fail if files have appeared meanwhile.
-        coracle_relocation::tree::sync(staging)
+        coracle_host::exchange::sync(staging)
             .and_then(|()| if_found(fs::remove_dir(&self.target)))
             .and_then(|_| rename(&copy, &self.target, libc::RENAME_NOREPLACE))
-            .and_then(|()| coracle_relocation::tree::sync(staging))
+            .and_then(|()| coracle_host::exchange::sync(staging))
             .map_err(disk("move the files to", &self.target))?;
         Ok(None)
     }
@@ -208,7 +203,7 @@ impl Move {
 
         let kept = self.beside_target(&suffix);
         rename(copy, &kept, libc::RENAME_NOREPLACE)?;
-        coracle_relocation::exchange(&kept, &self.target)?;
+        coracle_host::exchange::exchange(&kept, &self.target)?;
         Ok(suffix)
     }
 }

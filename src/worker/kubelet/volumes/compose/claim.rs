@@ -6,6 +6,7 @@
 use super::{Error, metadata};
 use crate::volumes::{VolumeError, create_dir, disk, if_found, set_mode};
 use coracle_records::compose::Owner;
+use coracle_tree_archive::archive::CONTENT;
 use serde::{Deserialize, Serialize};
 use std::ffi::CString;
 use std::fs::{self, File, Metadata};
@@ -18,8 +19,6 @@ use std::path::{Component, Path, PathBuf};
 pub const STATE: &str = ".coracle";
 const STAGING: &str = ".coracle/staging";
 const PENDING: &str = ".coracle/pending";
-/// In both: the new file or directory.
-pub const CONTENT: &str = "content";
 /// In both: a link whose text is the destination's path in the claim.
 const DESTINATION: &str = "destination";
 /// As the directories that Docker creates.

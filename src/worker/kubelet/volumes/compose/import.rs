@@ -1,22 +1,13 @@
 //! The claim's side of `coracle compose import` and `export`. It runs in a pod with the built-in image, which mounts the whole claim.
 
 use super::claim::{Claim, is_empty, rename};
-use super::{Error, archive, metadata};
+use super::{Error, metadata};
 use crate::volumes::disk;
+use coracle_records::claim_helper::import::REPLACED;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The helper's step for the pod's main process; after it comes the claim's directory.
-pub const WAIT: &str = "wait-for-import";
-/// The step that reads the archive from standard input; after it come the claim's directory, the path in it, and whether
-/// to replace data. It prints where replaced data is kept.
-pub const RECEIVE: &str = "import";
-/// The step that writes an archive to standard output; after it come the claim's directory and the path in it. It writes
-/// nothing if the path has no data.
-pub const SEND: &str = "export";
-/// The claim's directory for replaced data.
-pub const REPLACED: &str = "replaced";
 /// For the client to begin the transfer, and to get its result.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -70,7 +61,8 @@ pub(crate) fn receive(
 
 /// Errors name `path`.
 pub(super) fn unpack_whole(input: impl Read, directory: &Path, path: &Path) -> Result<(), Error> {
-    let is_complete = archive::unpack(input, directory).map_err(disk("write", path))?;
+    let is_complete =
+        coracle_tree_archive::unpack(input, directory).map_err(disk("write", path))?;
     is_complete.then_some(()).ok_or(Error::Incomplete)
 }
 
@@ -78,7 +70,7 @@ pub(crate) fn send(root: &Path, path: &Path, output: impl Write) -> Result<(), E
     let claim = Claim::lock(root)?;
     let source = claim.locate(path)?;
     if has_data(&source)? {
-        archive::Tree::scan(&source)?.pack(output)?;
+        coracle_tree_archive::Tree::scan(&source)?.pack(output)?;
     }
     Ok(())
 }

@@ -3,8 +3,6 @@
 //! It runs in `coracle volume-helper`, because the claim's device may wait for the node process. Invariants: only [`down`]
 //! deletes what a container has written, only a rollback moves it aside, and the next process finishes or discards an interrupted change.
 
-pub mod archive;
-pub(super) mod attributes;
 pub mod bind_targets;
 pub mod binds;
 mod claim;
@@ -106,8 +104,8 @@ pub enum Error {
         "{0} in the claim has the rest of an import that was cancelled; import again with --replace, or remove it"
     )]
     PartlyImported(PathBuf),
-    #[error("{0} changed during the transfer; stop the programs that write to it")]
-    SourceChanged(PathBuf),
+    #[error(transparent)]
+    Archive(#[from] coracle_tree_archive::Error),
     #[error("the transfer ended early")]
     Incomplete,
 }

@@ -5,8 +5,8 @@
 
 use super::claim::{Claim, Permissions, is_empty};
 use super::{Error, SeedSource, metadata};
-use crate::host::walk::walk;
 use crate::volumes::{atomic_writer, disk, if_found};
+use coracle_host::deep_walk::walk;
 use coracle_object::sha256;
 use coracle_records::compose::Owner;
 use coracle_records::compose_runs::keyed_hash;

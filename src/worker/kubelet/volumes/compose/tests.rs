@@ -1,7 +1,7 @@
-use super::archive::Tree;
 use super::claim::Permissions;
 use super::seeds::{Source, Sources};
 use super::*;
+use coracle_tree_archive::Tree;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
 use tempfile::TempDir;
@@ -216,7 +216,8 @@ fn only_a_rollback_replaces_a_changed_file_and_keeps_it() {
         write(&root, "project/a", "the service's next");
     }
     let directory = root.path().join(".coracle");
-    let state = crate::host::walk::walk(&directory, |_| true).map(|entry| entry.unwrap().path());
+    let state =
+        coracle_host::deep_walk::walk(&directory, |_| true).map(|entry| entry.unwrap().path());
     let kept: Vec<String> = state
         .filter_map(|path| fs::read_to_string(path).ok())
         .collect();
@@ -314,7 +315,10 @@ fn a_cut_or_torn_import_leaves_nothing() {
     let whole = pack(source.path());
     write(&source, "a", "changed");
     let mut torn = Vec::new();
-    assert!(matches!(tree.pack(&mut torn), Err(Error::SourceChanged(_))));
+    assert!(matches!(
+        tree.pack(&mut torn),
+        Err(coracle_tree_archive::Error::SourceChanged(_))
+    ));
 
     // Two empty blocks follow the last entry.
     let cuts = (0..whole.len() - 1024)
@@ -461,6 +465,8 @@ fn an_export_has_data_or_is_empty() {
     export("project/link/passwd").unwrap_err();
 
     let target = directory(&[]);
-    assert!(archive::unpack(export(VOLUME).unwrap().as_slice(), target.path()).unwrap());
+    assert!(
+        coracle_tree_archive::unpack(export(VOLUME).unwrap().as_slice(), target.path()).unwrap()
+    );
     assert_eq!(read(&target, "content/deep/f"), "1");
 }

@@ -5,8 +5,9 @@
 
 use super::claim::{Claim, Permissions, is_empty};
 use super::import::{CLIENT_TIMEOUT, unpack_whole};
-use super::{Error, archive, attributes, metadata};
+use super::{Error, metadata};
 use crate::volumes::{VolumeError, disk};
+use coracle_tree_archive::attributes;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::Pid;
 use std::ffi::OsString;
@@ -16,15 +17,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
-
-/// The helper's step for the pod's main process. After each step come the claim's directory and the transfer's ID.
-pub const HOLD: &str = "hold-claim";
-/// Reads the archive from standard input; its last argument says whether to replace files. It prints where those are kept.
-pub const RECEIVE: &str = "import-claim";
-/// Writes an archive to standard output.
-pub const SEND: &str = "export-claim";
-/// Succeeds when the claim has either all of its old files or all of the new ones.
-pub const SETTLE: &str = "settle-claim";
 
 const STAGING: &str = ".coracle-staging";
 /// With the ID: the complete new files.
@@ -115,7 +107,7 @@ pub(crate) fn send(root: &Path, id: &str, output: impl Write) -> Result<(), Erro
     if let Some(name) = files(root)?.into_iter().find(is_incoming) {
         return Err(Error::PartlyImported(name.into()));
     }
-    archive::Tree::scan(root)?.pack(output)
+    Ok(coracle_tree_archive::Tree::scan(root)?.pack(output)?)
 }
 
 fn stage(claim: &Claim, root: &Path, id: &str, input: impl Read) -> Result<(), Error> {
@@ -142,7 +134,7 @@ fn finish_move(claim: &Claim, root: &Path, id: &str) -> Result<(), Error> {
         return Ok(());
     }
 
-    let content = archive::unpacked(&incoming);
+    let content = coracle_tree_archive::unpacked(&incoming);
     let moving = incoming.join(MOVING);
     if metadata(&content)?.is_some() {
         set_aside(claim, root, id)?;

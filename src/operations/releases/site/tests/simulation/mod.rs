@@ -6,12 +6,12 @@
 mod follower;
 
 use super::{release, withdraw};
-use crate::channel::Channel;
 use crate::site::Settings;
-use crate::site::judge::{Fault, Observation, Pods, name};
+use crate::site::judge::{Fault, Observation, Pods};
 use crate::site::plan::Plan;
-use crate::site::pod_specs::add_checksums;
 use crate::site::state::{Nodes, State};
+use coracle_channel::channel::Channel;
+use coracle_channel::pod_specs::{add_checksums, name};
 use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::ORIGIN;
 use rand::rngs::SmallRng;
