@@ -1,10 +1,12 @@
 //! Access to a project's files, on the disk or in memory.
 
+use coracle_paths::Permissions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
+
+pub use coracle_paths::clean;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileKind {
@@ -44,8 +46,12 @@ pub struct Disk;
 
 impl Files for Disk {
     fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-        // Opening a pipe would block. `/dev/null` is the usual way to name an empty file.
-        if !fs::metadata(path)?.is_file() && path != Path::new("/dev/null") {
+        // This is the usual way to name an empty file, and Windows lacks it.
+        if path == Path::new("/dev/null") {
+            return Ok(Vec::new());
+        }
+        // Opening a pipe would block.
+        if !fs::metadata(path)?.is_file() {
             return Err(io::Error::other("not a regular file"));
         }
         read_limited(fs::File::open(path)?, limit)
@@ -76,12 +82,13 @@ impl Files for Disk {
             FileKind::Other
         };
 
+        let Permissions { mode, uid, gid } = Permissions::of(&metadata);
         Ok(Some(Metadata {
             kind,
             size: metadata.len(),
-            mode: metadata.mode() & 0o7777,
-            uid: metadata.uid(),
-            gid: metadata.gid(),
+            mode,
+            uid,
+            gid,
             is_link: fs::symlink_metadata(path)?.is_symlink(),
         }))
     }
@@ -147,19 +154,4 @@ pub fn read_limited(reader: impl Read, limit: u64) -> io::Result<Vec<u8>> {
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
     Ok(content)
-}
-
-/// Removes `.`, `..` and extra slashes, without looking at the disk.
-pub fn clean(path: &Path) -> PathBuf {
-    let mut cleaned = PathBuf::new();
-    for component in path.components() {
-        match (component, cleaned.components().next_back()) {
-            (Component::CurDir, _) | (Component::ParentDir, Some(Component::RootDir)) => {}
-            (Component::ParentDir, Some(Component::Normal(_))) => {
-                cleaned.pop();
-            }
-            _ => cleaned.push(component),
-        }
-    }
-    cleaned
 }

@@ -8,7 +8,7 @@ use coracle_object::text;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Largest Compose or environment file.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -91,8 +91,14 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
+    /// The absolute form of a path from a flag or a variable.
+    pub fn absolute(&self, path: &Path) -> PathBuf {
+        let options = self.options;
+        options.system.resolve(&options.working_directory, path)
+    }
+
     pub fn first_line(&self, path: &Path) -> Location {
-        let relative = path.strip_prefix(&self.options.working_directory);
+        let relative = path.strip_prefix(self.absolute(Path::new(".")));
         Location {
             file: relative.unwrap_or(path).into(),
             line: 1,

@@ -4,8 +4,8 @@ use super::context::{Context, STANDARD_INPUT, Scope, Variables};
 use super::interpolate::interpolate;
 use super::node::Node;
 use super::{FILE_NAMES, dotenv, paths, scalar};
-use crate::files::clean;
 use crate::{Error, ErrorKind};
+use coracle_paths::System;
 use std::path::{Path, PathBuf};
 
 pub const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
@@ -27,6 +27,10 @@ pub fn inputs(context: &Context) -> Result<Inputs, Error> {
     let mut variables = options.environment.clone();
     variables.extend(options.placeholders.clone());
     let working_directory = options.working_directory.to_string_lossy().into_owned();
+    // Windows's shells do not update it, and Git Bash's `/c/app` would pass for a path of the board.
+    if options.system == System::Windows && !options.placeholders.contains_key("PWD") {
+        variables.remove("PWD");
+    }
     variables
         .entry("PWD".to_owned())
         .or_insert(working_directory);
@@ -51,7 +55,7 @@ pub fn inputs(context: &Context) -> Result<Inputs, Error> {
     // This `.env` may set COMPOSE_FILE, and so move the project to a directory with another `.env`.
     let start = project_directory(&options.files, context);
     read_default(&start, &mut variables)?;
-    let separator = setting(&variables, "COMPOSE_PATH_SEPARATOR").unwrap_or(":");
+    let separator = path_separator(&variables, context)?;
     let mut files = named_files(
         &options.files,
         setting(&variables, "COMPOSE_FILE"),
@@ -81,6 +85,25 @@ pub fn setting<'a>(variables: &'a Variables, name: &str) -> Option<&'a str> {
         .filter(|value| !value.is_empty())
 }
 
+/// The separator of `COMPOSE_FILE`.
+fn path_separator<'a>(variables: &'a Variables, context: &Context) -> Result<&'a str, Error> {
+    if let Some(separator) = setting(variables, "COMPOSE_PATH_SEPARATOR") {
+        return Ok(separator);
+    }
+    if context.options.system != System::Windows {
+        return Ok(":");
+    }
+
+    let list = setting(variables, "COMPOSE_FILE").filter(|_| context.options.files.is_empty());
+    let mut files = list.unwrap_or_default().split(';');
+    if files.any(|file| file.contains(':') && !paths::is_absolute(file) && !file.contains("://")) {
+        return Err(Error::new(
+            "on Windows, `;` separates the files of COMPOSE_FILE; set COMPOSE_PATH_SEPARATOR=: to keep the colons",
+        ));
+    }
+    Ok(";")
+}
+
 /// The absolute paths from a flag, or else from a variable.
 fn named_files(
     flag: &[PathBuf],
@@ -97,23 +120,19 @@ fn named_files(
         .filter(|file| file.as_os_str() != STANDARD_INPUT)
     {
         paths::check_local(&file.to_string_lossy())?;
-        *file = clean(&context.options.working_directory.join(&file));
+        *file = context.absolute(file);
     }
     Ok(files)
 }
 
 fn project_directory(files: &[PathBuf], context: &Context) -> PathBuf {
-    let options = context.options;
-    let first = files.iter().find(|file| file.as_os_str() != STANDARD_INPUT);
-    let directory = options
-        .project_directory
-        .as_deref()
-        .or_else(|| first?.parent());
-    clean(
-        &options
-            .working_directory
-            .join(directory.unwrap_or(Path::new("."))),
-    )
+    if let Some(directory) = &context.options.project_directory {
+        return context.absolute(directory);
+    }
+    match files.iter().find(|file| file.as_os_str() != STANDARD_INPUT) {
+        Some(first) => context.absolute(&first.join("..")),
+        None => context.absolute(Path::new(".")),
+    }
 }
 
 /// The Compose file in `start` or the nearest parent, and its override file.

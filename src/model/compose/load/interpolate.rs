@@ -4,6 +4,7 @@ use super::context::{Context, Scope, Variables, check_depth};
 use super::node::{Data, Node};
 use crate::{Error, Location};
 use coracle_object::text::split_while;
+use coracle_paths::System;
 
 /// Interpolates all values below a node, but no keys.
 pub fn interpolate(node: &mut Node, scope: &Scope) -> Result<(), Error> {
@@ -36,8 +37,19 @@ impl Interpolator<'_> {
 
     pub fn lookup(&self, name: &str) -> Result<Option<String>, Error> {
         let value = self.sources.iter().find_map(|source| source.get(name));
+        let value = value.or_else(|| self.in_other_case(name));
         self.context.charge(value.map_or(0, String::len))?;
         Ok(value.cloned())
+    }
+
+    /// Windows ignores the case of a process's variables. Those of files stay exact, as on Linux.
+    fn in_other_case(&self, name: &str) -> Option<&String> {
+        let options = self.context.options;
+        if options.system != System::Windows {
+            return None;
+        }
+        let mut variables = options.environment.iter();
+        variables.find_map(|(known, value)| known.eq_ignore_ascii_case(name).then_some(value))
     }
 
     fn expand_nested(&self, mut rest: &str, depth: usize) -> Result<String, Error> {

@@ -105,6 +105,7 @@ fn load_project(context: &Context) -> Result<Project, Error> {
     let warnings = context.warnings.take().into_iter();
     Ok(Project {
         name,
+        system: context.options.system,
         directory,
         model,
         disabled_services,

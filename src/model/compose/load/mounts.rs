@@ -4,9 +4,8 @@ use super::context::Scope;
 use super::node::{Data, Node};
 use super::{paths, short};
 use crate::Error;
-use crate::files::clean;
+use coracle_paths::posix;
 use std::collections::BTreeMap;
-use std::path::Path;
 
 pub fn volume(node: &mut Node, scope: &Scope) -> Result<(), Error> {
     if let Some(text) = node.text().map(str::to_owned) {
@@ -14,9 +13,8 @@ pub fn volume(node: &mut Node, scope: &Scope) -> Result<(), Error> {
     }
 
     if let Some(target) = node.text_of("target") {
-        let target = clean(Path::new(target));
-        let target = target.to_str().filter(|target| !target.is_empty());
-        node.set(&["target"], target.unwrap_or("."));
+        let target = posix::clean(target);
+        node.set(&["target"], if target.is_empty() { "." } else { &target });
     }
     if node.text_of("type") == Some("bind") {
         let source = node.get_mut("source");

@@ -1,5 +1,6 @@
 //! What to load.
 
+use coracle_paths::System;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -14,6 +15,8 @@ pub const FILE_NAMES: [&str; 4] = [
 /// The flags and the environment of a Compose command.
 #[derive(Debug, Clone, Default)]
 pub struct LoadOptions {
+    /// Decides how paths and variables are read, and which owners and modes files get.
+    pub system: System,
     /// An absolute path. The other paths may be relative to it.
     pub working_directory: PathBuf,
     /// `--file`. Without any, `COMPOSE_FILE` or the default names apply.
@@ -28,7 +31,7 @@ pub struct LoadOptions {
     pub profiles: Vec<String>,
     /// Selects these services and their dependencies, whatever their profiles. Without any, all enabled services.
     pub services: Vec<String>,
-    /// The process's environment. `HOME` is also the value of `~`.
+    /// The process's environment. It also has the value of `~`.
     pub environment: BTreeMap<String, String>,
     /// Variables whose values are known only later, each with the text that stands for it until then. They override
     /// all other sources, and may appear only in a service's environment and commands.

@@ -3,27 +3,44 @@
 use super::context::Scope;
 use super::node::{Data, Node};
 use crate::Error;
-use crate::files::clean;
+use coracle_paths::System;
 use std::path::Path;
 
 pub fn resolve(node: &mut Node, scope: &Scope) -> Result<(), Error> {
-    let Some(text) = node.text().filter(|text| !is_absolute(text)) else {
+    let system = scope.context.options.system;
+    // As in Compose, an absolute path stays as it is. Those of Windows get one spelling there.
+    let stays = |text: &str| match system {
+        System::Windows => text.starts_with('/'),
+        System::Linux | System::MacOs => is_absolute(text),
+    };
+    let Some(text) = node.text().filter(|text| !stays(text)) else {
         return Ok(());
     };
 
-    let was_relative = !text.starts_with('~');
-    let path = if let Some(rest) = text.strip_prefix('~') {
-        let home = scope.variables.get("HOME");
-        let home = home.ok_or_else(|| {
-            Error::new("`~` needs the variable HOME; set it, or write the full path")
-        })?;
-        Path::new(home).join(rest.trim_start_matches('/'))
-    } else {
-        scope.directory.join(text)
+    let was_relative =
+        !text.starts_with(|first| first == '~' || system.is_separator(first)) && !is_absolute(text);
+    let (directory, rest) = match text.strip_prefix('~') {
+        Some(rest) => (
+            home(scope)?,
+            rest.trim_start_matches(|character| system.is_separator(character)),
+        ),
+        None => (scope.directory, text),
     };
-    node.data = Data::Text(clean(&path).to_string_lossy().into_owned());
+    let length = directory.as_os_str().len() + rest.len();
+
+    let path = system.resolve(directory, rest);
+    node.data = Data::Text(path.to_string_lossy().into_owned());
     node.was_relative = was_relative;
-    scope.context.charge(path.as_os_str().len())
+    scope.context.charge(length)
+}
+
+fn home<'a>(scope: &Scope<'a>) -> Result<&'a Path, Error> {
+    let name = scope.context.options.system.home_variable();
+    scope.variables.get(name).map(Path::new).ok_or_else(|| {
+        Error::new(format!(
+            "`~` needs the variable {name}; set it, or write the full path"
+        ))
+    })
 }
 
 pub fn resolve_unless_remote(node: &mut Node, scope: &Scope) -> Result<(), Error> {

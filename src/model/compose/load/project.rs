@@ -4,6 +4,7 @@ use super::fields::Fields;
 use super::node::Node;
 use crate::Error;
 use coracle_object::yaml;
+use coracle_paths::System;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -13,6 +14,8 @@ use std::path::PathBuf;
 #[derive(Debug, Clone)]
 pub struct Project {
     pub name: String,
+    /// The system that has the project's files.
+    pub system: System,
     /// The absolute path that relative paths start from.
     pub directory: PathBuf,
     /// What `docker compose config --format json` prints, except that `$` is not doubled.
@@ -28,6 +31,15 @@ pub struct Project {
 }
 
 impl Project {
+    /// The absolute form of a bind's source, or of a path that names one.
+    pub fn resolve(&self, path: &str) -> PathBuf {
+        // This is a path of the board, even if Windows would take it for a network share.
+        if path.starts_with('/') {
+            return coracle_paths::posix::clean(path).into();
+        }
+        self.system.resolve(&self.directory, path)
+    }
+
     /// An error about a key of the model; an item of a list is named by its index. It has the line of that key, or of
     /// the nearest parent that a file names.
     pub fn error(&self, path: &[&str], message: impl Display) -> Error {

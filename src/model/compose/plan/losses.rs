@@ -4,11 +4,11 @@ use super::{name, options};
 use crate::existing::project_of;
 use crate::names::is_bind_path;
 use coracle_object::json_fields::{Fields, boolean, integer, list, text};
+use coracle_paths::posix;
 use coracle_records::compose_runs::{ONE_SHOT, ROLE};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::{Path, PathBuf};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
@@ -38,7 +38,7 @@ pub enum Place {
         path: String,
         is_of_project: bool,
     },
-    Host(PathBuf),
+    Host(String),
 }
 
 struct Source {
@@ -67,7 +67,7 @@ impl fmt::Display for Loss {
 impl fmt::Display for Place {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Host(path) => write!(formatter, "{} on the board", path.display()),
+            Place::Host(path) => write!(formatter, "{path} on the board"),
             Place::Claim {
                 path,
                 is_of_project: true,
@@ -258,9 +258,7 @@ fn place(workload: &Value, template: &Value, mount: &Value) -> Option<Place> {
         text(volume, "/hostPath/path"),
     ) {
         ("", "") => None,
-        ("", root) => Some(Place::Host(
-            Path::new(root).join(path).components().collect(),
-        )),
+        ("", root) => Some(Place::Host(posix::join(root, path))),
         (name, _) => Some(claim(name.to_owned())),
     }
 }

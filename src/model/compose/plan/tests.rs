@@ -12,6 +12,7 @@ fn objects(services: &str, page: &str) -> Vec<Value> {
         .with("/app/compose.yaml", yaml.as_str())
         .with("/app/www/index.html", page);
     let options = LoadOptions {
+        system: coracle_paths::System::Linux,
         working_directory: "/app".into(),
         ..LoadOptions::default()
     };

@@ -2,6 +2,7 @@
 
 use super::Context;
 use crate::{FileKind, Metadata};
+use coracle_paths::{Permissions, System, posix};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,13 +36,29 @@ pub struct Entry {
     pub content: Vec<u8>,
 }
 
-/// Entries by their relative paths. The empty path is the root, which may be a file.
+impl Entry {
+    fn of_file(system: System, found: Metadata, content: Vec<u8>) -> Entry {
+        let Metadata { mode, uid, gid, .. } = found;
+        let Permissions { mode, uid, gid } =
+            Permissions { mode, uid, gid }.on_board(system, &content);
+        let metadata = Metadata {
+            mode,
+            uid,
+            gid,
+            ..found
+        };
+        Entry { metadata, content }
+    }
+}
+
+/// Entries by their relative POSIX paths. The empty path is the root, which may be a file.
 #[derive(Default)]
 pub struct FileTree(pub BTreeMap<String, Entry>);
 
 impl FileTree {
     /// Returns `None` if `root` does not exist.
     pub fn read(context: &Context, root: &Path) -> Result<Option<FileTree>, TreeError> {
+        let system = context.project.system;
         let mut tree = FileTree::default();
         let mut bytes_left = SECRET_BYTES_MAX;
         let mut pending = vec![root.to_owned()];
@@ -61,7 +78,7 @@ impl FileTree {
                 }
                 _ => return Err(TreeError::Special(path)),
             };
-            let relative = path.strip_prefix(root).ok().and_then(Path::to_str);
+            let relative = path.strip_prefix(root).ok().and_then(posix::from_relative);
             let Some(relative) = relative.filter(|relative| !relative.starts_with("..")) else {
                 return Err(TreeError::Name(path));
             };
@@ -73,13 +90,15 @@ impl FileTree {
             } else {
                 let children = context.files.list(&path).map_err(unreadable)?;
                 let travels = |child: &PathBuf| {
-                    context.options.placement(context.project, child)
-                        == context.options.placement(context.project, root)
+                    let name = child.file_name().unwrap_or_default().to_string_lossy();
+                    !system.is_file_manager_file(&name)
+                        && context.options.placement(context.project, child)
+                            == context.options.placement(context.project, root)
                 };
                 pending.extend(children.into_iter().filter(travels));
             }
             tree.0
-                .insert(relative.to_owned(), Entry { metadata, content });
+                .insert(relative, Entry::of_file(system, metadata, content));
             if tree.0.len() + pending.len() > ENTRIES_MAX {
                 return Err(TreeError::TooManyEntries);
             }
@@ -100,7 +119,7 @@ impl FileTree {
         self.entries(FileKind::Directory).any(|(directory, _)| {
             !self
                 .entries(FileKind::File)
-                .any(|(file, _)| Path::new(file).starts_with(directory))
+                .any(|(file, _)| posix::starts_with(file, directory))
         })
     }
 

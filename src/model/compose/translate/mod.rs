@@ -10,6 +10,9 @@ mod file_tree;
 mod hooks;
 mod hosts;
 mod keys;
+mod laptop;
+#[cfg(test)]
+mod laptop_tests;
 mod mount_checks;
 mod mount_options;
 #[cfg(test)]
@@ -244,11 +247,7 @@ fn namespace_and_claim(root: &Setting, options: &TranslateOptions) -> Vec<Value>
     let mut claim = object(project, "v1", "PersistentVolumeClaim", CLAIM);
     claim.set(["metadata", "annotations"], keep);
     if !options.host_paths.is_empty() {
-        let in_full = |path: &String| {
-            crate::files::clean(&project.directory.join(path))
-                .display()
-                .to_string()
-        };
+        let in_full = |path: &String| project.resolve(path).display().to_string();
         let paths: Value = options.host_paths.iter().map(in_full).collect();
         claim.set(["metadata", "annotations", HOST_PATHS], paths.to_string());
     }

@@ -3,9 +3,8 @@
 use super::mounts::{Mount, Source};
 use super::setting::Setting;
 use crate::Project;
-use crate::files::clean;
 use coracle_object::json_fields::{Fields, list, map, text};
-use std::path::Path;
+use coracle_paths::posix;
 
 pub fn check(extension: &Setting, mounts: &[Mount]) {
     check_separated_binds(mounts);
@@ -36,10 +35,10 @@ pub fn has_bind_near(project: &Project, path: &str) -> bool {
         .map(|volume| text(volume, "/driver_opts/device"))
         .map(|device| device.rsplit_once(':').map_or(device, |(_, path)| path));
 
-    let listed = clean(&project.directory.join(path));
+    let listed = project.resolve(path);
     binds
         .chain(devices.filter(|device| device.starts_with('/')))
-        .map(|source| clean(Path::new(source)))
+        .map(|source| project.resolve(source))
         .any(|source| source.starts_with(&listed) || listed.starts_with(source))
 }
 
@@ -55,10 +54,10 @@ fn check_separated_binds(mounts: &[Mount]) {
             let Ok(below) = path.strip_prefix(outer_path) else {
                 continue;
             };
-            let expected = clean(&Path::new(&outer.target).join(below));
-            let own_targets: Vec<&Path> = binds()
+            let expected = posix::join(&outer.target, &below.to_string_lossy());
+            let own_targets: Vec<&str> = binds()
                 .filter(|(own, own_path)| own.service == outer.service && *own_path == path)
-                .map(|(own, _)| Path::new(&own.target))
+                .map(|(own, _)| own.target.as_str())
                 .collect();
 
             let problem = format!(
@@ -67,10 +66,9 @@ fn check_separated_binds(mounts: &[Mount]) {
             );
             if own_targets.is_empty() {
                 outer.entry.refuse(format!(
-                    "{problem}; add a bind of that source at {}",
-                    expected.display()
+                    "{problem}; add a bind of that source at {expected}"
                 ));
-            } else if !own_targets.contains(&expected.as_path()) {
+            } else if !own_targets.contains(&expected.as_str()) {
                 outer.entry.warn(problem);
             }
         }
@@ -82,7 +80,7 @@ fn is_separated(outer: &Mount, inner: &Mount) -> bool {
     let is_plain_copy = inner.read_only && matches!(inner.source, Source::Project { .. });
     match (outer.claim_path(), inner.claim_path()) {
         _ if is_plain_copy => false,
-        (Some(outer), Some(inner)) => !Path::new(inner).starts_with(outer),
+        (Some(outer), Some(inner)) => !posix::starts_with(inner, outer),
         (outer, inner) => outer != inner,
     }
 }

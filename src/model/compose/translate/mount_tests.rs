@@ -10,6 +10,7 @@ fn attempt(text: &str) -> Result<Translation, Refusals> {
     let yaml = format!("services:\n  web: {{image: x, {keys}}}\n{rest}");
     let files = Memory::default().with("/app/compose.yaml", yaml.as_str());
     let options = LoadOptions {
+        system: coracle_paths::System::Linux,
         working_directory: "/app".into(),
         ..LoadOptions::default()
     };

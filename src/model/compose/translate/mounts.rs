@@ -1,15 +1,16 @@
 //! Decides where each mount of a service comes from. Reads no files.
 
-use super::keys;
 use super::mount_options::{Flags, Tmpfs, nfs_flags};
 use super::options::{BindMode, EXTENSION, Placement, TranslateOptions};
 use super::setting::Setting;
 use super::workloads::referenced;
-use crate::files::clean;
+use super::{keys, laptop};
 use crate::names;
+use coracle_paths::posix;
 use coracle_records::compose::anonymous_volume;
 use coracle_records::compose_volumes::VolumesFrom;
-use std::path::{Component, Path, PathBuf};
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
 
 /// Of a project. Each bind is compared with all others.
 const MOUNTS_MAX: usize = 1000;
@@ -89,17 +90,16 @@ pub enum Source<'a> {
 
 impl<'a> Mount<'a> {
     fn new(service: &Setting, entry: &Setting<'a>, target: &str, source: Source<'a>) -> Self {
-        let target = clean(Path::new(target));
-        if !target.is_absolute() || target.parent().is_none() {
+        let target = posix::clean(target);
+        if !target.starts_with('/') || target == "/" {
             entry.refuse(format!(
-                "the path in the container must be absolute and below /, unlike \"{}\"",
-                target.display()
+                "the path in the container must be absolute and below /, unlike \"{target}\""
             ));
         }
         Mount {
             entry: entry.clone(),
             service: service.key().to_owned(),
-            target: target.display().to_string(),
+            target,
             read_only: match &source {
                 Source::Content(_) => true,
                 Source::Memory(tmpfs) if tmpfs.is_read_only => true,
@@ -214,9 +214,10 @@ fn volumes<'a>(service: &Setting<'a>, options: &TranslateOptions) -> Vec<Mount<'
         let target = entry.get("target").text();
         let source = match (entry.get("type").text(), entry.get("source").text()) {
             ("bind", path) => {
-                if ENGINE_SOCKETS.iter().any(|name| {
-                    Path::new(path).ends_with(name) || Path::new(target).ends_with(name)
-                }) {
+                if ENGINE_SOCKETS
+                    .iter()
+                    .any(|name| [path, target].map(posix::file_name).contains(&Some(name)))
+                {
                     entry.refuse(format!(
                         "Coracle has no Docker socket; remove the mount if the service works without it, \
                          or leave the service out with --without {}",
@@ -231,10 +232,9 @@ fn volumes<'a>(service: &Setting<'a>, options: &TranslateOptions) -> Vec<Mount<'
                 )
             }
             ("volume", "") => {
-                let target = clean(Path::new(target));
                 let directory = names::anonymous_directory(service.key());
                 Source::Claim {
-                    claim_path: anonymous_volume(&directory, &target.to_string_lossy()),
+                    claim_path: anonymous_volume(&directory, &posix::clean(target)),
                     origin: StorageSource::Anonymous,
                 }
             }
@@ -259,12 +259,17 @@ fn bind<'a>(
     options: &TranslateOptions,
 ) -> Source<'a> {
     let project = entry.project();
-    let path = clean(Path::new(source));
-    if !path.is_absolute() {
-        entry.refuse(format!(
-            "{source:?} is not a path on a board; start it with / or ./"
-        ));
+    let path = project.resolve(source);
+    let placement = options.placement(project, &path);
+    let problem = laptop::check_source(project, source, is_relative, placement).or_else(|| {
+        (!is_relative && !source.starts_with('/'))
+            .then(|| format!("{source:?} is not a path on a board; start it with / or ./"))
+    });
+    if let Some(problem) = problem {
+        entry.refuse(problem);
+        return Source::Host(source.into());
     }
+
     let is_in_project = is_relative || path.starts_with(&project.directory);
     let claim_path = if is_relative {
         names::project_path(&relative_to(&project.directory, &path).to_string_lossy())
@@ -272,7 +277,7 @@ fn bind<'a>(
         names::host_path(&path.to_string_lossy())
     };
 
-    match options.placement(project, &path) {
+    match placement {
         Some(Placement::Claim) if is_relative || !is_portable(&path) => Source::Claim {
             claim_path,
             origin: StorageSource::Bind(path),
@@ -421,12 +426,14 @@ fn contents<'a>(service: &Setting<'a>) -> Vec<Mount<'a>> {
         for entry in service.get(section).children() {
             let definition = entry.definition(section, entry.get("source").text());
             keys::check(&definition, &format!("{section}.*"));
-            let target =
-                Path::new(directory).join(entry.get("target").or(entry.get("source")).text());
+            let target = posix::join(
+                directory,
+                entry.get("target").or(entry.get("source")).text(),
+            );
             mounts.push(Mount::new(
                 service,
                 &entry,
-                &target.to_string_lossy(),
+                &target,
                 Source::Content(definition),
             ));
         }
@@ -437,10 +444,15 @@ fn contents<'a>(service: &Setting<'a>) -> Vec<Mount<'a>> {
 fn devices<'a>(service: &Setting<'a>) -> Vec<Mount<'a>> {
     let mut mounts = Vec::new();
     for entry in service.get("devices").children() {
-        let path = clean(Path::new(entry.get("source").text()));
-        if path.is_absolute() {
+        let path = posix::clean(entry.get("source").text());
+        if path.starts_with('/') {
             let target = entry.get("target").or(entry.get("source")).text();
-            mounts.push(Mount::new(service, &entry, target, Source::Device(path)));
+            mounts.push(Mount::new(
+                service,
+                &entry,
+                target,
+                Source::Device(path.into()),
+            ));
         } else {
             entry.refuse("name the device by its path, such as /dev/ttyUSB0");
         }
@@ -520,19 +532,17 @@ pub fn is_portable(path: &Path) -> bool {
         .any(|prefix| path.starts_with(prefix))
 }
 
-/// The path as a file would write it: `./data` or `../data`.
+/// The path as a file would write it on any system: `./data` or `../data`.
 pub fn relative_to(directory: &Path, path: &Path) -> PathBuf {
     let shared = directory
         .iter()
         .zip(path)
         .take_while(|(ours, theirs)| ours == theirs)
         .count();
-    let start = match directory.iter().count() - shared {
-        0 => vec![Component::CurDir],
-        levels => vec![Component::ParentDir; levels],
+    let mut names = match directory.iter().count() - shared {
+        0 => vec![OsStr::new(".")],
+        levels => vec![OsStr::new(".."); levels],
     };
-    start
-        .into_iter()
-        .chain(path.components().skip(shared))
-        .collect()
+    names.extend(path.iter().skip(shared));
+    names.join(OsStr::new("/")).into()
 }

@@ -2,7 +2,6 @@
 
 use super::setting::Setting;
 use crate::Project;
-use crate::files::clean;
 use coracle_object::names::check_subdomain;
 use coracle_object::quantity::Quantity;
 use std::path::Path;
@@ -82,7 +81,7 @@ impl TranslateOptions {
             let text = flag.as_deref().unwrap_or(setting.text());
             (!text.is_empty()).then(|| text.to_owned())
         };
-        let absolute = |path: &str| clean(&extension.project().directory.join(path));
+        let absolute = |path: &str| extension.project().resolve(path);
         let list = |flags: &[String], opposite_flags: &[String], key| {
             let setting = extension.get(key);
             let texts = setting.texts();
@@ -147,7 +146,7 @@ impl TranslateOptions {
             }
         }
 
-        let absolute = |path: &String| clean(&project.directory.join(path));
+        let absolute = |path: &String| project.resolve(path);
         for path in self.claim_paths.iter().chain(&self.host_paths) {
             let is_in =
                 |paths: &[String]| paths.iter().any(|other| absolute(other) == absolute(path));
@@ -169,7 +168,7 @@ impl TranslateOptions {
         let on_host = self.host_paths.iter().map(|path| (path, Placement::Host));
         in_claim
             .chain(on_host)
-            .map(|(path, placement)| (clean(&project.directory.join(path)), placement))
+            .map(|(path, placement)| (project.resolve(path), placement))
             .filter(|(prefix, _)| source.starts_with(prefix))
             .max_by_key(|(prefix, _)| prefix.as_os_str().len())
             .map(|(_, placement)| placement)

@@ -19,6 +19,7 @@ fn files() -> Memory {
 
 fn project(yaml: &str) -> Project {
     let options = LoadOptions {
+        system: coracle_paths::System::Linux,
         working_directory: "/app".into(),
         environment: [("HOME".into(), "/home/pi".into())].into(),
         ..LoadOptions::default()

@@ -7,10 +7,10 @@ use super::mounts::{Mount, Source, StorageSource, inherited_directories, relativ
 use super::pod::Pod;
 use super::setting::Setting;
 use super::workloads::Workload;
-use super::{Context, add};
-use crate::files::clean;
+use super::{Context, add, laptop};
 use crate::{FileKind, Metadata, names};
 use coracle_object::json_fields::{Fields, FieldsMut};
+use coracle_paths::posix;
 use coracle_records::compose::{CLAIM, Device, Owner, Seed};
 use coracle_records::compose_volumes::{VOLUME_NAMES, VOLUMES_FROM};
 use serde_json::{Value, json};
@@ -55,9 +55,9 @@ pub fn attach(context: &Context, mount: &Mount, pod: &mut Pod, container: &mut C
     if subpath.text().starts_with('/') || subpath.text().split('/').any(|part| part == "..") {
         subpath.refuse("must be a relative path without `..`");
     }
-    let path = clean(&Path::new(&path).join(subpath.text()));
-    if !path.as_os_str().is_empty() {
-        spec.set("subPath", path.to_string_lossy());
+    let path = posix::join(&path, subpath.text());
+    if !path.is_empty() {
+        spec.set("subPath", path);
     }
 
     let propagation = mount.entry.get("bind").get("propagation");
@@ -124,8 +124,10 @@ fn provide(
             return Some(VolumePath::new(CLAIM, claim_path));
         }
         Source::Project { claim_path, path } => {
-            if let Some(tree) = read_bind(context, mount, path) {
+            if let Some(mut tree) = read_bind(context, mount, path) {
+                laptop::warn_of_line_ends(context, mount, &tree);
                 if !may_change(context, path) && !tree.has_empty_directory() {
+                    laptop::assign_private_files(mount, &mut tree, container);
                     return Some(read_only_files(mount, tree, pod));
                 }
                 container
@@ -136,7 +138,11 @@ fn provide(
             return Some(VolumePath::new(CLAIM, claim_path));
         }
         Source::Content(definition) => {
-            let tree = read_content(context, &mount.entry, definition)?;
+            let mut tree = read_content(context, &mount.entry, definition)?;
+            if definition.get("file").is_set() {
+                laptop::warn_of_line_ends(context, mount, &tree);
+                laptop::assign_private_files(mount, &mut tree, container);
+            }
             return Some(read_only_files(mount, tree, pod));
         }
         Source::Device(path) => {
@@ -223,6 +229,10 @@ fn check_missing(mount: &Mount, written: &Path) {
         mount
             .entry
             .refuse(format!("{name} does not exist; create it"));
+    } else if written.to_string_lossy().contains('\\') {
+        mount.entry.warn(format!(
+            "{name} does not exist, and only Windows reads `\\` as a separator; write `/`"
+        ));
     } else if looks_like_file(written) {
         mount.entry.warn(format!("{name} does not exist, so it becomes a directory; if it should be a file, create it first"));
     }
@@ -243,6 +253,7 @@ fn looks_like_file(path: &Path) -> bool {
 fn read_bind(context: &Context, mount: &Mount, path: &Path) -> Option<FileTree> {
     let relative = relative_to(&context.project.directory, path);
     let written = relative.display();
+    laptop::check_case(context, mount, path);
     match FileTree::read(context, path) {
         Ok(None) => check_missing(mount, &relative),
         Ok(tree) => return tree,
@@ -382,9 +393,8 @@ fn seed(mount: &Mount, claim_path: &str, tree: FileTree, pod: &mut Pod) -> Seed 
         if entry.metadata.kind == FileKind::Directory {
             seed.directories.insert(path.clone(), entry.metadata.mode);
         }
-        let parent = Path::new(path)
-            .parent()
-            .and_then(|parent| tree.0.get(parent.to_str()?));
+        let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
+        let parent = tree.0.get(parent).filter(|_| !path.is_empty());
         if owner(entry) != parent.map_or_default(owner) {
             seed.owners.insert(path.clone(), owner(entry));
         }

@@ -13,6 +13,7 @@ const DIRECTORY: &str = "/srv/app";
 fn options() -> LoadOptions {
     let environment = [("HOME", "/home/pi"), ("SET", "value"), ("EMPTY", "")];
     LoadOptions {
+        system: coracle_paths::System::Linux,
         working_directory: DIRECTORY.into(),
         environment: environment
             .map(|(name, value)| (name.into(), value.into()))

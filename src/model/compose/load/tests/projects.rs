@@ -1,7 +1,7 @@
 //! Which files, name and services make up a project.
 
 use super::*;
-use crate::{Disk, ErrorKind, Files};
+use crate::{Disk, ErrorKind};
 
 #[test]
 fn files_are_found_above_by_variable_or_on_standard_input() {
@@ -128,6 +128,7 @@ fn a_file_saved_by_powershell_loads_from_the_disk() {
     std::fs::write(directory.path().join("compose.yml"), bytes).unwrap();
 
     let options = LoadOptions {
+        system: coracle_paths::System::CURRENT,
         working_directory: directory.path().into(),
         ..options()
     };
@@ -135,7 +136,10 @@ fn a_file_saved_by_powershell_loads_from_the_disk() {
 }
 
 #[test]
+#[cfg(unix)]
 fn a_broken_link_is_not_a_missing_path() {
+    use crate::Files;
+
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     std::os::unix::fs::symlink("disk", path("data")).unwrap();
