@@ -4,9 +4,7 @@ use crate::compose::release::{Declared, ReleaseLoader};
 use crate::compose::{self, ProjectSource};
 use crate::manifest::ObjectId;
 use crate::{charts, documents};
-use anyhow::{Context, anyhow, ensure};
-use coracle_host::mounts;
-use coracle_host::writers;
+use anyhow::{Context, ensure};
 use coracle_kustomize::{self as kustomize, Budget, Found};
 use coracle_object::{json_fields, names, text};
 use data_encoding::HEXLOWER;
@@ -95,7 +93,10 @@ impl Reader {
         self.directories.into_inner()
     }
 
+    #[cfg(target_os = "linux")]
     pub fn read_folder(&self, path: &Path) -> Folder {
+        use coracle_host::mounts;
+
         let find_mount = || {
             let real = path.canonicalize().unwrap_or_default();
             let all = mounts::read().unwrap_or_default();
@@ -106,7 +107,9 @@ impl Reader {
         let mut entries = self.entries(path);
         // Otherwise the empty directory below a new mount would count as the mounted one.
         if entries.is_ok() && find_mount() != mount_point {
-            entries = Err(anyhow!("its file system has changed while it was read"));
+            entries = Err(anyhow::anyhow!(
+                "its file system has changed while it was read"
+            ));
         }
         Folder {
             path: path.to_owned(),
@@ -115,7 +118,7 @@ impl Reader {
         }
     }
 
-    fn entries(&self, folder: &Path) -> Result<Vec<Entry>, anyhow::Error> {
+    pub fn entries(&self, folder: &Path) -> Result<Vec<Entry>, anyhow::Error> {
         // A new version may come by changing a link.
         for link in folder.ancestors().filter(|path| path.is_symlink()) {
             self.remember(link.parent().unwrap_or(link));
@@ -296,10 +299,7 @@ impl Reader {
 
     fn read(&self, path: &Path) -> io::Result<Found> {
         self.remember(path.parent().unwrap_or(path));
-        // Before and after, because a writer may come or go meanwhile.
-        writers::check_none(path)?;
-        let found = kustomize::read_from_disk(path)?;
-        writers::check_none(path)?;
+        let found = without_writers(path, || kustomize::read_from_disk(path))?;
         // The target of a link changes elsewhere.
         match &found {
             Found::Directory(path) => self.remember(path),
@@ -369,6 +369,18 @@ pub fn object_name(file: &str) -> String {
         return hash;
     }
     format!("{similar}-{hash}")
+}
+
+/// Fails if a program writes the file while `read` runs. Only Linux tells that.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub fn without_writers<T>(path: &Path, read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    // Before and after, because a writer may come or go meanwhile.
+    #[cfg(target_os = "linux")]
+    coracle_host::writers::check_none(path)?;
+    let content = read()?;
+    #[cfg(target_os = "linux")]
+    coracle_host::writers::check_none(path)?;
+    Ok(content)
 }
 
 /// Comments and line ends do not count.

@@ -7,9 +7,16 @@
 //! - Objects are listed in the Manifest before they are created, and until they are gone.
 //! - While nothing changes, nothing is read, requested or written, except to see whether a kept object is gone.
 
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(dead_code, reason = "only a server syncs its folders")
+)]
+
+#[cfg(target_os = "linux")]
 mod absence;
 mod charts;
 pub mod compose;
+#[cfg(target_os = "linux")]
 mod decide;
 pub mod dependencies;
 pub mod documents;
@@ -20,29 +27,17 @@ pub mod objects;
 pub mod other_kinds;
 pub mod outline;
 pub mod redact;
+#[cfg(target_os = "linux")]
 mod sync;
 pub mod warnings;
 
 pub use folder::{Rendered, checksum, sort_objects};
+#[cfg(target_os = "linux")]
+pub use sync::{Settings, run};
 
 use anyhow::Context;
 use compose::release::{Declared, ProjectInputs, ReleaseLoader};
-use coracle_client::Client;
-use std::path::{Path, PathBuf};
-use tokio_util::sync::CancellationToken;
-
-#[derive(Debug, Clone)]
-pub struct Settings {
-    pub folders: Vec<PathBuf>,
-    /// This node's name.
-    pub node: String,
-}
-
-/// Runs until `stop`. Work that is interrupted continues at the next start.
-pub async fn run(settings: Settings, client: Client, stop: CancellationToken) {
-    let sync = sync::Sync::new(settings, client);
-    stop.run_until_cancelled(sync.run()).await;
-}
+use std::path::Path;
 
 /// Reads the source of a release: all entries of a folder, or a Compose project's directory or file.
 pub fn render(
@@ -60,9 +55,9 @@ fn render_with(reader: &folder::Reader, path: &Path) -> Result<Rendered, anyhow:
         return reader.single_project(path);
     }
 
-    let entries = reader.read_folder(path).entries;
+    let entries = reader.entries(path);
     let mut all = Rendered::default();
-    for entry in entries.map_err(|why| anyhow::anyhow!("{}: {why}", path.display()))? {
+    for entry in entries.map_err(|why| anyhow::anyhow!("{}: {why:#}", path.display()))? {
         if !entry.is_project_file {
             all.extend(reader.render(&entry.path).context(entry.name)?);
         }

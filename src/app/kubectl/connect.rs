@@ -51,11 +51,13 @@ pub struct Session {
 impl ClientArgs {
     /// The server and credentials of the kubeconfig.
     pub fn endpoint(&self) -> Result<Endpoint, KubeconfigError> {
+        // Only Linux runs a node, so elsewhere the default directory is not worth a mention.
+        let may_have_data = cfg!(target_os = "linux") || self.data_dir.as_os_str() != DATA_DIR;
         let sources = Sources {
             explicit: self.kubeconfig.clone(),
             environment: std::env::var("KUBECONFIG").ok(),
-            home: std::env::var_os("HOME").map(PathBuf::from),
-            data_dir: Some(self.data_dir.clone()),
+            home: coracle_host::home_directory(),
+            data_dir: may_have_data.then(|| self.data_dir.clone()),
             service: std::env::var("KUBERNETES_SERVICE_HOST")
                 .ok()
                 .zip(std::env::var("KUBERNETES_SERVICE_PORT").ok()),

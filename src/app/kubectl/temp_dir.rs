@@ -1,9 +1,14 @@
 //! Temporary files of a verb. Only their owner can read them, because they may contain Secrets.
 
 use anyhow::Context;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+
+/// Characters that no file name can have. Names of roles have colons.
+const RESERVED: &[char] = if cfg!(windows) {
+    &['/', '\\', ':', '*', '?', '"', '<', '>', '|']
+} else {
+    &['/']
+};
 
 /// A private temporary directory that is deleted on drop. The removal of [`tempfile::TempDir`] would enter mounts.
 #[derive(Debug)]
@@ -14,9 +19,13 @@ pub struct PrivateTempDir {
 impl PrivateTempDir {
     /// Creates a directory whose name begins with `prefix`.
     pub fn new(prefix: &str) -> Result<PrivateTempDir, anyhow::Error> {
-        let path = tempfile::Builder::new()
+        let mut builder = tempfile::Builder::new();
+        // On Windows, each user has a temporary directory of their own.
+        #[cfg(unix)]
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+
+        let path = builder
             .prefix(&format!("{prefix}-"))
-            .permissions(Permissions::from_mode(0o700))
             .tempdir()
             .context("cannot create a temporary directory")?
             .keep();
@@ -27,9 +36,9 @@ impl PrivateTempDir {
         &self.path
     }
 
-    /// Writes a file into the directory. Slashes in `name` are replaced, so that it stays a single file name.
+    /// Writes a file into the directory. Reserved characters in `name` are replaced, so that it stays a single file name.
     pub fn write(&self, name: &str, text: &str) -> Result<PathBuf, anyhow::Error> {
-        let path = self.path.join(name.replace('/', "_"));
+        let path = self.path.join(name.replace(RESERVED, "_"));
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)
     }
@@ -42,9 +51,10 @@ impl Drop for PrivateTempDir {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn directory_is_deleted_on_drop() {

@@ -1,107 +1,54 @@
-//! This process's faults, and what it learns at its start about the end of the one before.
+//! This process's faults, and those that it has taken over from the one before.
 
 use crate::faults::{Cause, Faults, Report};
-use crate::notes::{RECORD, Record};
-use crate::record_file::RecordFile;
 use crate::work::Fields;
-use crate::{runaway, signals};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+/// Keeps the history for the next process.
+type Writer = Box<dyn Fn(&[u8]) -> io::Result<()> + Send>;
+
 #[derive(Default, Serialize, Deserialize)]
-struct History {
+pub struct History {
     /// Another binary may be free of the bug, and tries everything again.
-    binary: (u64, i64),
+    pub binary: (u64, i64),
     /// The kernel's count at the last start.
-    oom_kills: u64,
-    faults: Faults,
+    pub oom_kills: u64,
+    pub faults: Faults,
     #[serde(skip)]
-    file: Option<RecordFile>,
+    pub writer: Option<Writer>,
 }
 
 static HISTORY: LazyLock<Mutex<History>> = LazyLock::new(Mutex::default);
 /// Spares the lock on a healthy node.
 static HAS_FAULTS: AtomicBool = AtomicBool::new(false);
 
-fn lock() -> MutexGuard<'static, History> {
+pub fn lock() -> MutexGuard<'static, History> {
     HISTORY.lock()
 }
 
 /// Seconds since the boot; a board's clock may jump.
-fn uptime() -> u64 {
+#[cfg(target_os = "linux")]
+pub fn uptime() -> u64 {
     nix::sys::sysinfo::sysinfo().map_or(0, |info| info.uptime().as_secs())
 }
 
-fn oom_kills() -> u64 {
-    let counters = procfs::vmstat().unwrap_or_default();
-    counters.get("oom_kill").map_or(0, |count| *count as u64)
-}
-
-/// Blames the work over which the last process died, and begins to take notes. Call it once, before any work.
-pub fn open(run_dir: &Path) -> io::Result<()> {
-    let opened = recover(run_dir);
-    // Without the file, panics are still blamed on their work.
-    RECORD.get_or_init(Record::private);
-    opened
-}
-
-fn recover(run_dir: &Path) -> io::Result<()> {
-    let (mut file, record) = RecordFile::open(run_dir)?;
-    let binary = fs::metadata("/proc/self/exe").map(|exe| (exe.ino(), exe.mtime()))?;
-    let before = serde_json::from_slice::<History>(&file.read_history()?).ok();
-    let (oom_kills, mut faults) = (oom_kills(), Faults::default());
-    if let Some(before) = before.filter(|before| before.binary == binary) {
-        faults = before.faults;
-        if let Some((cause, notes)) = last_death(record, oom_kills > before.oom_kills) {
-            let work = Fields::parse_all(&notes).last();
-            let (worker, subject) = work.map(|work| (work.worker, work.subject)).unzip();
-            tracing::error!(
-                worker,
-                subject,
-                "the last process ended by {}",
-                cause.describe()
-            );
-            faults.add(&notes, cause, "", uptime());
-        }
-    }
-    record.clear();
-    let mut history = lock();
-    *history = History {
-        binary,
-        oom_kills,
-        faults,
-        file: Some(file),
-    };
-    history.save();
-    let _ = RECORD.set(record);
-    signals::install()?;
-    runaway::prepare()
-}
-
-/// SIGKILL leaves no mark. It counts only if the kernel has killed something for memory since the last start, so that an
-/// administrator's kills set nothing aside.
-fn last_death(record: &Record, has_oom_kill: bool) -> Option<(Cause, String)> {
-    let suspect = || record.culprit_notes().or_else(|| record.oldest_notes());
-    match Cause::from_record(record.cause.load(Relaxed)) {
-        Some(Cause::Hang) => Some((Cause::Hang, suspect().unwrap_or_default())),
-        Some(cause) => Some((cause, record.culprit_notes().unwrap_or_default())),
-        None if has_oom_kill => Some((Cause::OutOfMemory, suspect()?)),
-        None => None,
-    }
+/// Seconds since the first call, because here the history ends with the process.
+#[cfg(not(target_os = "linux"))]
+fn uptime() -> u64 {
+    static FIRST_CALL: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
+    FIRST_CALL.elapsed().as_secs()
 }
 
 impl History {
-    fn save(&self) {
+    pub fn save(&self) {
         HAS_FAULTS.store(!self.faults.is_empty(), Relaxed);
-        let Some(file) = &self.file else { return };
+        let Some(write) = &self.writer else { return };
         let text = serde_json::to_vec(self).map_err(io::Error::from);
-        if let Err(error) = text.and_then(|text| file.write_history(&text)) {
+        if let Err(error) = text.and_then(|text| write(&text)) {
             tracing::warn!(%error, "cannot save the faults of this node; the next start does not know them");
         }
     }

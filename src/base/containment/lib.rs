@@ -9,27 +9,38 @@
 //!
 //! The state belongs to the process. Without [`install_panic_hook`], as in unit tests, nothing is caught.
 
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(dead_code, reason = "only a node recovers from crashes")
+)]
+
 mod faults;
 mod history;
 mod notes;
 mod panics;
+#[cfg(target_os = "linux")]
 pub mod planted;
+#[cfg(target_os = "linux")]
 mod record_file;
+#[cfg(target_os = "linux")]
+mod recovery;
+#[cfg(target_os = "linux")]
 mod runaway;
+#[cfg(target_os = "linux")]
 mod signals;
 mod stalls;
 mod tasks;
 mod threads;
 mod work;
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests;
 
 pub use faults::{Cause, Fault, PAUSE, Report};
-pub use history::{open, report};
+pub use history::report;
 pub use panics::{MarkOnPanic, Panicked, install_panic_hook};
-pub use record_file::remove;
-pub use runaway::count_allocation;
 pub use tasks::{block_in_place, inherit, spawn, spawn_blocking, task};
 pub use threads::{DedicatedThreads, reserve_pool, spawn_reserved};
 pub use work::{Kind, Work, current_part, object_version};
+#[cfg(target_os = "linux")]
+pub use {record_file::remove, recovery::open, runaway::count_allocation};

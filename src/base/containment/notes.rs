@@ -2,6 +2,7 @@
 //!
 //! A thread holds a slot while it runs a work. Nested works append their notes to the slot's text.
 
+use crate::faults::Cause;
 use std::cell::Cell;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -17,7 +18,7 @@ pub const END: char = '\x1e';
 /// Any bytes are a valid record, and zeros an empty one.
 #[repr(C)]
 pub struct Record {
-    /// The [`Cause`](crate::Cause) of the process's end, if it could still write it.
+    /// The [`Cause`] of the process's end, if it could still write it.
     pub cause: AtomicU32,
     /// The slot of the thread that caused it, counted from 1.
     pub culprit: AtomicU32,
@@ -44,6 +45,18 @@ thread_local! {
 
 pub fn held_slot() -> u32 {
     HELD.get() as u32
+}
+
+/// Keeps the first cause: a panic and a stack overflow end with an abort.
+pub fn mark(cause: Cause, slot: u32) {
+    if let Some(record) = RECORD.get()
+        && record
+            .cause
+            .compare_exchange(0, cause as u32, Relaxed, Relaxed)
+            .is_ok()
+    {
+        record.culprit.store(slot, Relaxed);
+    }
 }
 
 fn own_slot() -> Option<&'static Slot> {
@@ -138,6 +151,7 @@ impl Scope {
         let is_outermost = HELD.get() == 0;
         if is_outermost {
             HELD.set(RECORD.get().map_or(0, |record| record.take_slot()));
+            #[cfg(target_os = "linux")]
             crate::runaway::begin();
         }
         let start = SCOPE_END.get();
@@ -155,6 +169,7 @@ impl Drop for Scope {
         let Some(slot) = own_slot() else { return };
         slot.length.store(self.start, Release);
         if self.is_outermost {
+            #[cfg(target_os = "linux")]
             crate::runaway::end();
             HELD.set(0);
             slot.turn.store(0, Release);

@@ -1,7 +1,7 @@
 //! Decides whether a panic ends a work or the process.
 
 use crate::faults::Cause;
-use crate::{history, notes, signals};
+use crate::{history, notes};
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, resume_unwind};
@@ -48,7 +48,7 @@ pub fn install_panic_hook() {
             {
                 mark_panic();
             }
-            signals::mark(Cause::Panic, notes::held_slot());
+            notes::mark(Cause::Panic, notes::held_slot());
             std::process::abort();
         }
         // The panic's text may hold a user's data, and only goes to the log.

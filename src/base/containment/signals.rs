@@ -2,29 +2,16 @@
 #![allow(unsafe_code)] // Signal handlers have no safe interface.
 
 use crate::faults::Cause;
-use crate::notes::{self, RECORD};
+use crate::notes::{self, mark};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, raise, sigaction};
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// `si_code` of a signal that a thread has sent to itself, as `abort` does.
 const SI_TKILL: c_int = -6;
 
 /// Rust's handler, which reports a stack overflow.
 static OVERFLOW_HANDLER: OnceLock<SigAction> = OnceLock::new();
-
-/// Keeps the first cause: a panic and a stack overflow end with an abort.
-pub fn mark(cause: Cause, slot: u32) {
-    if let Some(record) = RECORD.get()
-        && record
-            .cause
-            .compare_exchange(0, cause as u32, Relaxed, Relaxed)
-            .is_ok()
-    {
-        record.culprit.store(slot, Relaxed);
-    }
-}
 
 pub fn install() -> nix::Result<()> {
     let flags = SaFlags::SA_ONSTACK | SaFlags::SA_RESETHAND;

@@ -3,8 +3,10 @@
 //!
 //! The format requires that all samples of a metric family are written together.
 
+#[cfg(target_os = "linux")]
 mod process;
 
+#[cfg(target_os = "linux")]
 pub use process::process;
 
 use std::fmt::{Display, Write};

@@ -1,31 +1,61 @@
 //! Utilities for the host: files, mounts and memory, and the delays between attempts to use them.
+//!
+//! The client also runs on macOS and Windows. `system/` has what differs there, and what only a node needs is left out.
 
 pub mod back_off;
 mod directory_lock;
-mod directory_watch;
-pub mod disks;
-pub mod folder_watch;
-mod io_priority;
-mod memory;
-pub mod mirror;
-pub mod mounts;
 pub mod pacing;
 mod page_cache;
-pub mod processes;
 mod remove;
 mod replace;
-mod rotating_file;
+pub mod signals;
+mod system;
 pub mod tar_entries;
 pub mod ticks;
+mod user_directories;
 mod walk;
+
+pub use directory_lock::{
+    DirectoryLock, LockError, lock_directory, lock_in_place, wait_until_unlocked,
+};
+pub use page_cache::drop_cached_pages;
+pub use remove::{if_found, remove_if_present};
+pub use replace::{create_private, replace, replace_durably, replace_private};
+pub use system::{free_bytes, make_world_readable, sync_directory};
+pub use user_directories::{cache_directory, home_directory};
+pub use walk::{walk, walk_error};
+
+#[cfg(target_os = "linux")]
+mod directory_watch;
+#[cfg(target_os = "linux")]
+pub mod disks;
+#[cfg(target_os = "linux")]
+pub mod folder_watch;
+#[cfg(target_os = "linux")]
+mod io_priority;
+#[cfg(target_os = "linux")]
+mod memory;
+#[cfg(target_os = "linux")]
+pub mod mirror;
+#[cfg(target_os = "linux")]
+pub mod mounts;
+#[cfg(target_os = "linux")]
+pub mod processes;
+#[cfg(target_os = "linux")]
+mod remove_tree;
+#[cfg(target_os = "linux")]
+mod rotating_file;
+#[cfg(target_os = "linux")]
 pub mod writers;
 
-pub use directory_lock::{DirectoryLock, LockError, lock_directory, wait_until_unlocked};
-pub use directory_watch::{DirectoryWatch, WatchState};
-pub use io_priority::UrgentIo;
-pub use memory::{memory_available, memory_limit};
-pub use page_cache::drop_cached_pages;
-pub use remove::{if_found, remove_dir_all, remove_if_present};
-pub use replace::{replace, replace_durably, replace_private};
-pub use rotating_file::RotatingFile;
-pub use walk::{walk, walk_error};
+#[cfg(target_os = "linux")]
+pub use {
+    directory_watch::{DirectoryWatch, WatchState},
+    io_priority::UrgentIo,
+    memory::{memory_available, memory_limit},
+    remove_tree::remove_dir_all,
+    rotating_file::RotatingFile,
+};
+
+#[cfg(not(target_os = "linux"))]
+pub use system::{memory_limit, remove_dir_all};

@@ -204,6 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg(target_os = "linux")]
     async fn a_failed_sync_fails_the_write() {
         // It takes writes, but no syncs.
         let null = || File::create("/dev/null").unwrap();

@@ -32,6 +32,10 @@ mod tests {
         let first = walk(root.path().join("gone")).into_iter().next().unwrap();
         let error = walk_error(first.unwrap_err());
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
-        assert!(error.to_string().contains("gone: No such file"), "{error}");
+        let cause = root.path().join("gone").metadata().unwrap_err();
+        assert!(
+            error.to_string().ends_with(&format!("gone: {cause}")),
+            "{error}"
+        );
     }
 }

@@ -187,7 +187,7 @@ impl<'a> Directory<'a> {
 
     fn base(&self, name: &str, path: PathBuf) -> Result<Directory<'a>, anyhow::Error> {
         ensure!(
-            !Path::new(name).is_absolute(),
+            !Path::new(name).has_root(),
             "new root '{name}' cannot be absolute"
         );
         let mut above = self.above.clone();

@@ -1,8 +1,7 @@
 //! Confines a project to its folder, and has the files that it uses watched.
 
-use crate::folder::Reader;
+use crate::folder::{Reader, without_writers};
 use coracle_compose::{Disk, Files, Metadata};
-use coracle_host::writers;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -48,10 +47,7 @@ impl<'a> FolderFiles<'a> {
 impl Files for FolderFiles<'_> {
     fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>> {
         self.admit(path)?;
-        writers::check_none(path)?;
-        let content = Disk.read(path, limit)?;
-        writers::check_none(path)?;
-        Ok(content)
+        without_writers(path, || Disk.read(path, limit))
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Option<Metadata>> {

@@ -4,7 +4,6 @@ mod admission;
 mod projects;
 mod removal;
 
-use crate::Settings;
 use crate::absence::check_deleted;
 use crate::decide::{Found, Location, Step, decide};
 use crate::folder::{Entry, Folder, Reader};
@@ -25,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 const JSON: &str = "application/json";
 /// Programs often write several files, or one file in several steps.
@@ -40,6 +40,19 @@ const RETRY: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_mins(1);
 /// Failures that are not reported, because objects of other entries may still be on their way.
 const QUIET_FAILURES: u32 = 3;
+
+#[derive(Debug, Clone)]
+pub struct Settings {
+    pub folders: Vec<PathBuf>,
+    /// This node's name.
+    pub node: String,
+}
+
+/// Runs until `stop`. Work that is interrupted continues at the next start.
+pub async fn run(settings: Settings, client: Client, stop: CancellationToken) {
+    let sync = Sync::new(settings, client);
+    stop.run_until_cancelled(sync.run()).await;
+}
 
 pub struct Sync {
     settings: Settings,

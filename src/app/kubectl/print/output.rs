@@ -30,7 +30,10 @@ pub fn write_error(text: Arguments<'_>) {
 fn record_failure(write: impl FnOnce(&mut io::StdoutLock<'static>) -> io::Result<()>) {
     let mut failure = FAILURE.lock();
     if failure.is_none() {
-        *failure = write(&mut io::stdout().lock()).err();
+        let written = write(&mut io::stdout().lock());
+        #[cfg(windows)]
+        let written = written.inspect_err(crate::terminal::end_if_output_is_closed);
+        *failure = written.err();
     }
 }
 

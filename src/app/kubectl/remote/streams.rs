@@ -1,13 +1,12 @@
 //! Copies data between local streams and a container until the session ends.
 
 use super::{SessionResult, Socket};
-use crate::terminal::{self, RawMode};
+use crate::terminal::{self, RawMode, Resizes};
 use anyhow::Context;
 use bytes::BytesMut;
 use coracle_streaming::channel::{self, CHUNK_BYTES, Input, Output};
 use futures::{SinkExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
@@ -99,7 +98,7 @@ async fn send_sizes(enabled: bool, sender: mpsc::Sender<Input>) {
     if !enabled {
         return;
     }
-    let Ok(mut window) = signal(SignalKind::window_change()) else {
+    let Ok(mut resizes) = Resizes::listen() else {
         return;
     };
     loop {
@@ -108,8 +107,6 @@ async fn send_sizes(enabled: bool, sender: mpsc::Sender<Input>) {
         {
             return;
         }
-        if window.recv().await.is_none() {
-            return;
-        }
+        resizes.next().await;
     }
 }

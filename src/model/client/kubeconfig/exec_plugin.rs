@@ -8,11 +8,17 @@ use coracle_object::documents::or_default;
 use coracle_object::json_fields::{FieldsMut, text};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::io::{ErrorKind, IsTerminal, Read};
+use std::io::{self, ErrorKind, IsTerminal, Read};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
+/// On Windows many plugins are batch files, and the standard library adds only `.exe`.
+const PROGRAM_SUFFIXES: &[&str] = if cfg!(windows) {
+    &["", ".cmd", ".bat"]
+} else {
+    &[""]
+};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -49,7 +55,7 @@ impl Plugin {
 
     /// Gives `endpoint` the token or the certificate that the plugin prints.
     pub fn sign_in(&self, endpoint: &mut Endpoint) -> Result<(), String> {
-        let is_interactive = self.interactive_mode != "Never" && std::io::stdin().is_terminal();
+        let is_interactive = self.interactive_mode != "Never" && io::stdin().is_terminal();
         if self.interactive_mode == "Always" && !is_interactive {
             return Err("it needs a terminal".to_owned());
         }
@@ -64,21 +70,7 @@ impl Plugin {
                 json!({"server": endpoint.server, "certificate-authority-data": authority}),
             );
         }
-        let child = Command::new(&self.command)
-            .args(&self.args)
-            .envs(
-                self.env
-                    .iter()
-                    .map(|variable| (&variable.name, &variable.value)),
-            )
-            .env("KUBERNETES_EXEC_INFO", info.to_string())
-            .stdin(if is_interactive {
-                Stdio::inherit()
-            } else {
-                Stdio::null()
-            })
-            .stdout(Stdio::piped())
-            .spawn();
+        let child = self.spawn(&info, is_interactive);
         let child = child.map_err(|error| match error.kind() {
             ErrorKind::NotFound => format!("it is not installed. {}", self.install_hint)
                 .trim_end()
@@ -104,6 +96,30 @@ impl Plugin {
             ));
         }
         Ok(())
+    }
+
+    fn spawn(&self, info: &Value, is_interactive: bool) -> io::Result<Child> {
+        for suffix in PROGRAM_SUFFIXES {
+            let mut program = self.command.clone().into_os_string();
+            program.push(suffix);
+            let variables = self.env.iter();
+
+            let spawned = Command::new(program)
+                .args(&self.args)
+                .envs(variables.map(|variable| (&variable.name, &variable.value)))
+                .env("KUBERNETES_EXEC_INFO", info.to_string())
+                .stdin(if is_interactive {
+                    Stdio::inherit()
+                } else {
+                    Stdio::null()
+                })
+                .stdout(Stdio::piped())
+                .spawn();
+            if let Some(child) = coracle_host::if_found(spawned)? {
+                return Ok(child);
+            }
+        }
+        Err(ErrorKind::NotFound.into())
     }
 }
 

@@ -199,7 +199,10 @@ fn find_files(sources: &Sources) -> Result<Vec<PathBuf>, KubeconfigError> {
         return Ok(present);
     }
     let candidates: Vec<PathBuf> = [
-        sources.home.as_ref().map(|home| home.join(".kube/config")),
+        sources
+            .home
+            .as_ref()
+            .map(|home| home.join(".kube").join("config")),
         sources
             .data_dir
             .as_ref()

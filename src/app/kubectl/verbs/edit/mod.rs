@@ -1,4 +1,4 @@
-//! `coracle edit`: opens objects in $KUBE_EDITOR, $EDITOR or vi, and sends the changes to the server.
+//! `coracle edit`: opens objects in $KUBE_EDITOR, $EDITOR, or else vi or Notepad, and sends the changes to the server.
 //!
 //! The patch has only the changed fields, so it does not revert changes by others. If the server rejects it, the editor
 //! opens again with the error. If the edit fails, a copy of the text is kept and its path is printed.
@@ -16,11 +16,11 @@ use crate::object_ref::ObjectRef;
 use crate::print::document;
 use crate::select::{SelectArgs, SelectedObject, select};
 use crate::temp_dir::PrivateTempDir;
+use crate::terminal;
 use anyhow::Context;
 use coracle_client::ClientError;
 use serde_json::Value;
 use std::path::Path;
-use std::process::Command;
 use text::{EditFormat, Edited};
 
 /// Largest edited text: Kubernetes accepts objects of up to 3 MiB, and YAML may need twice as much.
@@ -160,14 +160,10 @@ fn open_editor(path: &Path) -> Result<(), anyhow::Error> {
                 .ok()
                 .filter(|text| !text.trim().is_empty())
         })
-        .unwrap_or_else(|| "vi".to_owned());
-    let status = Command::new("sh")
-        .arg("-c")
-        .arg(format!("{editor} \"$1\""))
-        .arg("sh")
-        .arg(path)
+        .unwrap_or_else(|| terminal::DEFAULT_EDITOR.to_owned());
+    let status = terminal::shell_command(&editor, path)
         .status()
-        .context("cannot run sh for the editor")?;
+        .context("cannot run the shell for the editor")?;
     anyhow::ensure!(
         status.success(),
         "there was a problem with the editor {editor:?}: {status}; to use another one, set KUBE_EDITOR or EDITOR"

@@ -1,10 +1,10 @@
-//! Resolves host names, also those below `.local`: a static binary cannot use the system's module for multicast DNS.
+//! Resolves host names below `.local`: a static binary cannot use the system's module for multicast DNS.
 
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RecordType};
 use nix::net::if_::InterfaceFlags;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
@@ -22,22 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// RFC 6762, section 17.
 const MESSAGE_BYTES_MAX: usize = 9000;
 
-/// `host` is a name or an address, with or without brackets.
-pub async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    if let Ok(address) = host.parse() {
-        return Ok(vec![SocketAddr::new(address, port)]);
-    }
-    let host = host.to_owned();
-    tokio::task::spawn_blocking(move || lookup_blocking(&host, port)).await?
-}
-
-/// The system's resolver comes first: `/etc/hosts` and some offices' DNS have names below `.local` too.
-pub fn lookup_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let error = match (host, port).to_socket_addrs() {
-        Ok(found) => return Ok(found.collect()),
-        Err(error) => error,
-    };
+/// Looks for a name that the system's resolver has not found. Its `error` stands unless the name is below `.local`.
+pub fn lookup(host: &str, port: u16, error: io::Error) -> io::Result<Vec<SocketAddr>> {
     let bare = host.trim_end_matches('.');
     let is_local = bare
         .rsplit_once('.')

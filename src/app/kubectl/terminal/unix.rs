@@ -1,9 +1,14 @@
-//! The user's terminal: raw mode, window size, signals. The only file of the command line with system calls.
+//! The terminal on Linux and macOS.
 #![allow(unsafe_code)] // Setting a signal's disposition has no safe wrapper.
 
 use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 use std::io::IsTerminal;
+use std::path::Path;
+use std::process::Command;
+use tokio::signal::unix::{self, SignalKind};
+
+pub const DEFAULT_EDITOR: &str = "vi";
 
 /// Puts standard input into raw mode and restores the previous mode on drop.
 pub struct RawMode {
@@ -36,6 +41,28 @@ impl Drop for RawMode {
 pub fn size() -> Option<(u16, u16)> {
     let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
     (size.ws_col > 0 && size.ws_row > 0).then_some((size.ws_col, size.ws_row))
+}
+
+/// Tells when the terminal's size changes.
+pub struct Resizes(unix::Signal);
+
+impl Resizes {
+    pub fn listen() -> std::io::Result<Resizes> {
+        unix::signal(SignalKind::window_change()).map(Resizes)
+    }
+
+    pub async fn next(&mut self) {
+        self.0.recv().await;
+    }
+}
+
+/// Runs a user's command line, with `file` as its last argument.
+pub fn shell_command(line: &str, file: &Path) -> Command {
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", &format!("{line} \"$1\""), "sh"])
+        .arg(file);
+    command
 }
 
 /// Lets a closed standard output end the process, as for other filters (`coracle get pods | head`). Rust ignores
