@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use coracle_kustomize::Found;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_object::sha256;
+use coracle_paths::System;
 use flate2::bufread::MultiGzDecoder;
 use flate2::{Compression, GzBuilder};
 use serde_json::Value;
@@ -98,6 +99,7 @@ fn pack<W: io::Write>(
     }
     let entries = std::fs::read_dir(directory)?.collect::<Result<Vec<_>, _>>()?;
     let mut names: Vec<_> = entries.into_iter().map(|entry| entry.file_name()).collect();
+    names.retain(|name| !System::CURRENT.is_file_manager_file(&name.to_string_lossy()));
     names.sort();
     for file in names {
         let (path, name) = (directory.join(&file), name.join(&file));

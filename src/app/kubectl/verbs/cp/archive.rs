@@ -4,66 +4,75 @@
 //! skipped (as in kubectl since CVE-2019-11251).
 
 use super::Destination;
+use coracle_paths::{LocalNames, System, posix, set_mode};
 use std::fs;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 /// Packs `source` under `name`; does not follow links inside it.
-pub fn pack(source: &Path, name: &str, output: impl Write) -> io::Result<()> {
+pub fn pack(source: &Path, name: &str, output: impl Write, system: System) -> io::Result<()> {
     let mut archive = tar::Builder::new(output);
     archive.follow_symlinks(false);
     // BusyBox cannot read GNU's sparse entries.
     archive.sparse(false);
-    // The source itself may be a link to a directory.
-    if source.is_dir() {
-        archive.append_dir_all(name, source)?;
-    } else if source.symlink_metadata()?.is_symlink() {
-        archive.append_file(name, &mut fs::File::open(source)?)?;
+
+    // The source itself may be a link.
+    let root = if source.is_symlink() {
+        source.canonicalize()?
     } else {
-        archive.append_path_with_name(source, name)?;
+        source.to_owned()
+    };
+    for entry in walkdir::WalkDir::new(&root) {
+        let path = entry?.into_path();
+        let mut name = PathBuf::from(name);
+        name.extend(path.strip_prefix(&root).map_err(io::Error::other)?);
+        coracle_paths::archive::append(&mut archive, system, &path, &name)?;
     }
     archive.into_inner()?.flush()
 }
 
 /// The path that the copy of `source` gets.
-pub fn place(source: &str, destination: Destination<&Path>) -> PathBuf {
-    match (destination, normalize(source).file_name()) {
-        (Destination::AtOrIn(path), Some(name)) if path.is_dir() => path.join(name),
-        (Destination::At(path) | Destination::AtOrIn(path), _) => path.to_owned(),
+pub fn place(source: &str, destination: Destination<&Path>, system: System) -> io::Result<PathBuf> {
+    match (destination, posix::file_name(&normalize(source))) {
+        (Destination::AtOrIn(path), Some(name)) if path.is_dir() => {
+            LocalNames::new(system).admit(name)?;
+            Ok(path.join(name))
+        }
+        (Destination::At(path) | Destination::AtOrIn(path), _) => Ok(path.to_owned()),
     }
 }
 
 /// Unpacks `source` to `base`. Returns the number of links and special files that it has skipped.
-pub fn unpack(input: impl Read, source: &str, base: &Path) -> io::Result<usize> {
+pub fn unpack(input: impl Read, source: &str, base: &Path, system: System) -> io::Result<usize> {
     let prefix = normalize(source);
     let limit = coracle_host::tar_entries::HeaderLimit::default();
     let mut archive = tar::Archive::new(limit.reader(input));
+    let mut names = LocalNames::new(system);
     let mut found = false;
     let mut skipped = 0;
     let mut entries = archive.entries()?;
     while let Some(entry) = limit.next(&mut entries) {
         let mut entry = entry?;
-        let path = entry.path()?.into_owned();
-        let relative = normalize(&path.to_string_lossy());
-        let Ok(relative) = relative.strip_prefix(&prefix) else {
+        let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+        let Some(relative) = posix::strip_prefix(&normalize(&path), &prefix) else {
             return Err(io::Error::other(format!(
-                "tar contents corrupted: {} is not in {source}",
-                path.display()
+                "tar contents corrupted: {path} is not in {source}"
             )));
         };
         found = true;
-        let at = if relative.as_os_str().is_empty() {
+        names.admit(&relative)?;
+        let at = if relative.is_empty() {
             base.to_owned()
         } else {
             base.join(relative)
         };
+
         let kind = entry.header().entry_type();
         let mode = entry.header().mode().unwrap_or(0o644);
         if kind.is_dir() {
             fs::create_dir_all(&at)?;
             // Keep directories writable for us, so that their files can be created.
-            fs::set_permissions(&at, fs::Permissions::from_mode(mode & 0o777 | 0o700))?;
+            set_mode(&at, mode & 0o777 | 0o700)?;
         } else if kind.is_file() {
             if let Some(parent) = at.parent() {
                 fs::create_dir_all(parent)?;
@@ -75,7 +84,7 @@ pub fn unpack(input: impl Read, source: &str, base: &Path) -> io::Result<usize> 
             }
             let mut file = fs::File::create(&at)?;
             io::copy(&mut entry, &mut file)?;
-            file.set_permissions(fs::Permissions::from_mode(mode & 0o777))?;
+            set_mode(&at, mode & 0o777)?;
         } else if kind.is_symlink() || kind.is_hard_link() {
             skipped += 1;
             let target = entry.link_name()?.unwrap_or_default().into_owned();
@@ -100,18 +109,9 @@ pub fn unpack(input: impl Read, source: &str, base: &Path) -> io::Result<usize> 
 }
 
 /// Removes a leading `/`, `.` and `..`; the result never leaves the root.
-fn normalize(path: &str) -> PathBuf {
-    let mut out = PathBuf::new();
-    for part in Path::new(path).components() {
-        match part {
-            Component::Normal(name) => out.push(name),
-            Component::ParentDir => {
-                out.pop();
-            }
-            _ => {}
-        }
-    }
-    out
+fn normalize(path: &str) -> String {
+    let absolute = posix::join("/", path);
+    absolute.trim_start_matches('/').to_owned()
 }
 
 #[cfg(test)]
@@ -124,11 +124,12 @@ mod tests {
         let tree = directory.path().join("tree");
         fs::create_dir_all(tree.join("deep/empty")).unwrap();
         fs::write(tree.join("deep/file"), "text").unwrap();
+        #[cfg(unix)]
         std::os::unix::fs::symlink("file", tree.join("deep/link")).unwrap();
         let mut bytes = Vec::new();
-        pack(&tree, "srv/tree", &mut bytes).unwrap();
+        pack(&tree, "srv/tree", &mut bytes, System::CURRENT).unwrap();
         let out = directory.path().join("out");
-        unpack(bytes.as_slice(), "/srv/tree", &out).unwrap();
+        unpack(bytes.as_slice(), "/srv/tree", &out, System::CURRENT).unwrap();
         assert_eq!(fs::read_to_string(out.join("deep/file")).unwrap(), "text");
         assert!(out.join("deep/empty").is_dir());
         assert!(out.join("deep/link").symlink_metadata().is_err());
@@ -136,7 +137,8 @@ mod tests {
         unpack(
             bytes.as_slice(),
             "/srv/tree",
-            &place("/srv/tree", Destination::AtOrIn(&out)),
+            &place("/srv/tree", Destination::AtOrIn(&out), System::CURRENT).unwrap(),
+            System::CURRENT,
         )
         .unwrap();
         assert!(out.join("tree/deep/file").exists());
@@ -152,7 +154,7 @@ mod tests {
 
         for source in [path.as_path(), directory.path()] {
             let mut bytes = Vec::new();
-            pack(source, "name", &mut bytes).unwrap();
+            pack(source, "name", &mut bytes, System::CURRENT).unwrap();
             let mut archive = tar::Archive::new(bytes.as_slice());
             let entry = archive.entries().unwrap().last().unwrap().unwrap();
             assert!(entry.header().entry_type().is_file());
@@ -160,23 +162,58 @@ mod tests {
         }
     }
 
+    /// Unlike `append_data`, it takes any name as it is.
+    fn archive_of(names: &[&str]) -> Vec<u8> {
+        let mut archive = tar::Builder::new(Vec::new());
+        for name in names {
+            let mut header = tar::Header::new_gnu();
+            let field = &mut header.as_gnu_mut().unwrap().name;
+            field[..name.len()].copy_from_slice(name.as_bytes());
+            header.set_size(name.len() as u64);
+            header.set_mode(0o644);
+            header.set_cksum();
+            archive.append(&header, name.as_bytes()).unwrap();
+        }
+        archive.into_inner().unwrap()
+    }
+
+    #[test]
+    fn a_laptop_names_the_files_that_it_cannot_store() {
+        for (system, name, cause) in [
+            (System::MacOs, "srv/README", "differ only in case"),
+            (System::Windows, "srv/readme:old", "Windows cannot store"),
+            (System::Windows, r"srv/a\..\readme", "Windows cannot store"),
+        ] {
+            let out = tempfile::tempdir().unwrap();
+            let bytes = archive_of(&["srv/readme", name]);
+            let error = unpack(bytes.as_slice(), "/srv", out.path(), system).unwrap_err();
+            assert!(error.to_string().contains(cause), "{error}");
+            assert_eq!(fs::read(out.path().join("readme")).unwrap(), b"srv/readme");
+        }
+
+        let out = tempfile::tempdir().unwrap();
+        assert!(
+            place(
+                "/log/12:30",
+                Destination::AtOrIn(out.path()),
+                System::Windows
+            )
+            .is_err()
+        );
+    }
+
     #[test]
     fn nothing_leaves_the_destination() {
         let directory = tempfile::tempdir().unwrap();
         let out = directory.path().join("out");
         for name in ["srv/../../escape", "other/file"] {
-            let mut archive = tar::Builder::new(Vec::new());
-            let mut header = tar::Header::new_gnu();
-            let field = &mut header.as_gnu_mut().unwrap().name;
-            field[..name.len()].copy_from_slice(name.as_bytes());
-            header.set_size(1);
-            header.set_mode(0o644);
-            header.set_cksum();
-            archive.append(&header, &b"x"[..]).unwrap();
-            let bytes = archive.into_inner().unwrap();
-            assert!(unpack(bytes.as_slice(), "srv", &out).is_err(), "{name}");
+            let bytes = archive_of(&[name]);
+            assert!(
+                unpack(bytes.as_slice(), "srv", &out, System::CURRENT).is_err(),
+                "{name}"
+            );
         }
         assert!(!directory.path().join("escape").exists());
-        assert!(unpack(&[][..], "srv", &out).is_err());
+        assert!(unpack(&[][..], "srv", &out, System::CURRENT).is_err());
     }
 }

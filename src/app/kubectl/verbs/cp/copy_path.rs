@@ -1,6 +1,7 @@
 //! Parses the source and destination of a copy.
 
 use anyhow::Context;
+use coracle_paths::System;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, PartialEq, Eq)]
@@ -18,12 +19,13 @@ pub struct ContainerPath {
 
 impl CopyPath {
     /// `[NAMESPACE/]POD:PATH` is in a pod, everything else is local; write a local name with a colon as `./a:b`.
-    pub fn parse(text: &str) -> Result<CopyPath, anyhow::Error> {
+    /// On Windows, `c:/a` is local too, so a pod named `c` needs its namespace.
+    pub fn parse(text: &str, system: System) -> Result<CopyPath, anyhow::Error> {
         let Some((pod, path)) = text.split_once(':') else {
             anyhow::ensure!(!text.is_empty(), "filepath can not be empty");
             return Ok(CopyPath::Local(text.into()));
         };
-        if pod.starts_with(['.', '/']) {
+        if system.is_explicit_path(text) {
             return Ok(CopyPath::Local(text.into()));
         }
         anyhow::ensure!(!path.is_empty(), "filepath can not be empty: {text:?}");
@@ -95,7 +97,23 @@ mod tests {
             ("/b:x", Some(CopyPath::Local("/b:x".into()))),
             ("", None),
         ] {
-            assert_eq!(CopyPath::parse(text).ok(), expected, "{text}");
+            for system in [System::Linux, System::Windows] {
+                assert_eq!(CopyPath::parse(text, system).ok(), expected, "{text}");
+            }
+        }
+
+        for text in [r"C:\a", "c:/a", r"\\?\C:\a"] {
+            let local = Some(CopyPath::Local(text.into()));
+            assert_eq!(CopyPath::parse(text, System::Windows).ok(), local);
+        }
+        for (text, system, namespace) in [
+            ("c:/a", System::Linux, None),
+            ("ns/c:/a", System::Windows, Some("ns")),
+        ] {
+            assert_eq!(
+                CopyPath::parse(text, system).ok(),
+                remote(namespace, "c", "/a")
+            );
         }
     }
 

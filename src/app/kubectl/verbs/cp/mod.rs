@@ -9,6 +9,7 @@ use crate::connect::ClientArgs;
 use crate::remote::{SessionResult, Target, copy_streams, open};
 use copy_path::CopyPath;
 use coracle_client::Client;
+use coracle_paths::System;
 use coracle_streaming::channel::V5;
 use std::path::Path;
 use std::process::ExitCode;
@@ -46,8 +47,8 @@ const RUNNING_TIMEOUT_SECONDS: u64 = 10;
 
 pub async fn run(args: CpArgs, client: ClientArgs) -> Outcome {
     let paths = (
-        CopyPath::parse(&args.source)?,
-        CopyPath::parse(&args.destination)?,
+        CopyPath::parse(&args.source, System::CURRENT)?,
+        CopyPath::parse(&args.destination, System::CURRENT)?,
     );
     match paths {
         (CopyPath::Local(source), CopyPath::Remote(remote)) => {
@@ -176,7 +177,9 @@ impl Container {
         command.extend(["-xmf", "-", "-C", &directory]);
         let (reading, writing) = tokio::io::duplex(PIPE_BYTES);
         let (source, bridge) = (source.to_owned(), SyncIoBridge::new(writing));
-        let packing = tokio::task::spawn_blocking(move || archive::pack(&source, &name, bridge));
+        let packing = tokio::task::spawn_blocking(move || {
+            archive::pack(&source, &name, bridge, System::CURRENT)
+        });
         let finish = self
             .exec(
                 &command,
@@ -198,10 +201,13 @@ impl Container {
         destination: Destination<&Path>,
     ) -> Result<usize, anyhow::Error> {
         let (reading, writing) = tokio::io::duplex(PIPE_BYTES);
-        let (source_path, destination) = (source.to_owned(), archive::place(source, destination));
+        let (source_path, destination) = (
+            source.to_owned(),
+            archive::place(source, destination, System::CURRENT)?,
+        );
         let bridge = SyncIoBridge::new(reading);
         let unpacking = tokio::task::spawn_blocking(move || {
-            archive::unpack(bridge, &source_path, &destination)
+            archive::unpack(bridge, &source_path, &destination, System::CURRENT)
         });
         let nothing = None::<tokio::io::Empty>;
         let command = ["tar", "cf", "-", source];
