@@ -172,7 +172,6 @@ impl AsyncSeek for AsyncPacedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::io::AsyncWriteExt;
 
     /// The longest sync and the whole time for 300 MB, in seconds. Each sync also waits for `overhead` seconds.
     fn simulate(bytes_per_second: f64, overhead: f64) -> (f64, f64) {
@@ -206,6 +205,8 @@ mod tests {
     #[tokio::test]
     #[cfg(target_os = "linux")]
     async fn a_failed_sync_fails_the_write() {
+        use tokio::io::AsyncWriteExt;
+
         // It takes writes, but no syncs.
         let null = || File::create("/dev/null").unwrap();
         let step = vec![0; FIRST_STEP_BYTES as usize];
