@@ -1,6 +1,6 @@
 //! Flags of verbs that store settings: an omitted one keeps the stored value, and an empty one clears it.
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use coracle_kubectl::manifest::read_file;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};

@@ -33,7 +33,8 @@ mod tasks;
 mod threads;
 mod work;
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 pub use faults::{Cause, Fault, PAUSE, Report};

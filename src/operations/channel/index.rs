@@ -178,7 +178,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn public(seed: u8) -> PublicKey {
-        SigningKey::from_seed(seed).public()
+        SigningKey::from_seed(&[seed; 32]).unwrap().public()
     }
 
     fn change(from: u8, to: u8) -> Signed {
@@ -186,13 +186,14 @@ mod tests {
             trust: vec![public(to)],
             revoke: vec![public(from)],
         };
-        SigningKey::from_seed(from)
+        SigningKey::from_seed(&[from; 32])
+            .unwrap()
             .sign(Purpose::KeyChange, &change)
             .unwrap()
     }
 
     fn index(signer: u8, serial: u64, key_changes: &[Signed]) -> Vec<u8> {
-        let key = SigningKey::from_seed(signer);
+        let key = SigningKey::from_seed(&[signer; 32]).unwrap();
         let channel = Channel {
             serial,
             key_changes: key_changes.to_vec(),

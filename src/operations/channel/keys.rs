@@ -150,18 +150,9 @@ impl SigningKey {
             .map(|pair| SigningKey(pair.into()))
     }
 
-    #[cfg(test)]
-    pub fn from_seed(seed: u8) -> SigningKey {
-        SigningKey(
-            Ed25519KeyPair::from_seed_unchecked(&[seed; 32])
-                .unwrap()
-                .into(),
-        )
-    }
-
-    pub(crate) fn public_of_seed(seed: &[u8; 32]) -> Option<PublicKey> {
+    pub fn from_seed(seed: &[u8; 32]) -> Option<SigningKey> {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed).ok()?;
-        Some(SigningKey(pair.into()).public())
+        Some(SigningKey(pair.into()))
     }
 
     pub fn public(&self) -> PublicKey {

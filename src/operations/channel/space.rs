@@ -25,9 +25,7 @@ pub fn spare_bytes(bytes: u64) -> u64 {
 }
 
 pub fn ensure_space(directory: &Path, needed: u64) -> Result<(), SpaceError> {
-    let disk = nix::sys::statvfs::statvfs(directory).map_err(std::io::Error::from)?;
-    #[allow(clippy::useless_conversion)] // They are narrower on some architectures.
-    let free = u64::from(disk.blocks_available()) * disk.fragment_size() as u64;
+    let free = coracle_host::free_bytes(directory)?;
     if needed > free {
         return Err(SpaceError::Full { needed, free });
     }

@@ -2,7 +2,6 @@
 
 use super::context::Context;
 use super::node_images::started_image;
-use crate::image;
 use coracle_applications::node_images;
 use coracle_applications::node_images::path;
 use coracle_applications::workload::Container;

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::cron_job::CronJobs;
+use coracle_backup_jobs::jobs::{Repository, variable};
+use coracle_backup_jobs::settings::cron_job;
 use coracle_object::json_fields::{Fields, text};
 use coracle_object::storage::{CLAIM_NAMESPACE, CLAIM_NAMESPACE_FEATURE};
 use coracle_records::backup_coverage::{BACKUP, BACKUP_IGNORES, BACKUP_SCHEDULE};

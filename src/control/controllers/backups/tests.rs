@@ -3,7 +3,9 @@
 use super::*;
 use crate::cron_job::CronJobs;
 use crate::storage::ReplicatedVolumes;
+use coracle_backup_jobs::jobs::{Repository, claim_volume, set_variable, variable};
 use coracle_backup_jobs::migration::UNMARKED_SCRIPTS;
+use coracle_backup_jobs::schedule::CLUSTER;
 use coracle_backup_jobs::settings::READ_BACK;
 use coracle_object::json_fields::{list, text};
 use coracle_records::claim_backup::{BACKUP_INHERITED_FROM, EXIT_DAMAGED, FILLED_VOLUME};

@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn a_channel_of_the_first_format_is_read_but_not_a_view_alone() {
-        let key = SigningKey::from_seed(1);
+        let key = SigningKey::from_seed(&[1; 32]).unwrap();
         for (channel, expected) in [
             (json!({"serial": 7, "releases": []}), Some(7)),
             (json!({"serial": 7, "releases": [], "isView": true}), None),

@@ -31,14 +31,18 @@ fn ed25519_keys(bytes: &[u8]) -> impl Iterator<Item = (&[u8], PublicKey)> {
         let start = position.checked_sub(HEADER_CHARS)?;
         let text = bytes.get(start..start + KEY_CHARS)?;
         let document = BASE64.decode(text).ok()?;
-        Some((text, SigningKey::public_of_seed(document.last_chunk()?)?))
+        Some((
+            text,
+            SigningKey::from_seed(document.last_chunk()?)?.public(),
+        ))
     })
 }
 
 /// Whether `bytes` have the private half of one of `keys`, as text or in DER.
 pub(super) fn has_key_of(bytes: &[u8], keys: &[PublicKey]) -> bool {
     let in_der = memmem::find_iter(bytes, ED25519_DER).filter_map(|position| {
-        SigningKey::public_of_seed(bytes.get(position + ED25519_DER.len()..)?.first_chunk()?)
+        let seed = bytes.get(position + ED25519_DER.len()..)?.first_chunk()?;
+        Some(SigningKey::from_seed(seed)?.public())
     });
     let in_text = ed25519_keys(bytes).map(|(_, public)| public);
     in_text.chain(in_der).any(|public| keys.contains(&public))

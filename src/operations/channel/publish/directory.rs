@@ -144,7 +144,7 @@ impl Publisher {
     }
 
     /// Signs and writes the channel. Returns the names of the blobs that it uses.
-    pub(super) fn commit(&self) -> Result<BTreeSet<String>, PublishError> {
+    pub fn commit(&self) -> Result<BTreeSet<String>, PublishError> {
         let envelope = Envelope::new(self.key.sign(Purpose::Index, &self.channel)?);
         let signed = serde_json::to_vec(&envelope)?;
         if signed.len() > INDEX_BYTES_MAX {

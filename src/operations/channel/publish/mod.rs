@@ -25,6 +25,7 @@ pub use directory::Publisher;
 pub use error::PublishError;
 pub use listing::{ListedRelease, ListedSite, Listing, list, list_sites};
 pub use maintain::Pruned;
+pub use objects::marker as release_marker;
 pub use repack::ImageInput;
 pub use secrets::Leak;
 pub use sites::{SiteChange, VALUE_BYTES_MAX};

@@ -58,6 +58,10 @@ impl From<ReplicaError> for ApiError {
     }
 }
 
+fn unavailable(error: StateError) -> ApiError {
+    ApiError::unavailable(error.to_string())
+}
+
 fn json(value: &impl Serialize) -> ApiResult<Response<Body>> {
     let text =
         serde_json::to_string(value).map_err(|error| ApiError::internal(error.to_string()))?;
@@ -92,7 +96,9 @@ impl ChannelServer {
             (Method::PUT, _, Some(blob)) => self.upload(&blob, body).await?,
             (Method::PUT, CHANNEL, _) => Box::pin(self.commit(parse(body).await?)).await?,
             (Method::POST, PAUSE, _) => {
-                RolloutState::update(&self.client, |state| state.pause(now)).await?;
+                RolloutState::update(&self.client, |state| state.pause(now))
+                    .await
+                    .map_err(unavailable)?;
             }
             (Method::POST, RESUME, _) => self.resume(now).await?,
             _ => return Err(ApiError::no_resource()),
@@ -104,13 +110,17 @@ impl ChannelServer {
         let sites = self.hub.sites().borrow().clone();
         let sites: Vec<Site> = sites.values().map(|site| Site::clone(site)).collect();
         RolloutState::update(&self.client, |state| state.resume(&sites, now))
-            .await?
+            .await
+            .map_err(unavailable)?
             .map_err(|error| status(409, "Conflict", error.to_string()))
     }
 
     async fn head(&self) -> ApiResult<Head> {
         let _ = timeout(REFRESH_TIMEOUT, self.refresh()).await;
-        let state = RolloutState::fetch(&self.client).await?.unwrap_or_default();
+        let state = RolloutState::fetch(&self.client)
+            .await
+            .map_err(unavailable)?
+            .unwrap_or_default();
         Ok(Head {
             needed: state.needed_serials(),
             serial: state.channel.as_ref().map_or(0, |channel| channel.serial),
@@ -150,7 +160,10 @@ impl ChannelServer {
 
     /// A repeated commit succeeds, because its first answer may have been lost.
     async fn commit(&self, Commit { index, parent }: Commit) -> ApiResult<()> {
-        let state = RolloutState::fetch(&self.client).await?.unwrap_or_default();
+        let state = RolloutState::fetch(&self.client)
+            .await
+            .map_err(unavailable)?
+            .unwrap_or_default();
         if state.index() == Some(&index) {
             return Ok(());
         }
@@ -176,7 +189,9 @@ impl ChannelServer {
             }
             state.index() == Some(&index)
         };
-        let is_current = RolloutState::update(&self.client, swap).await?;
+        let is_current = RolloutState::update(&self.client, swap)
+            .await
+            .map_err(unavailable)?;
         is_current.then_some(()).ok_or_else(conflict)
     }
 

@@ -4,6 +4,7 @@ mod metrics;
 #[cfg(test)]
 mod tests;
 
+use crate::Presence;
 use coracle_hub_api::overview::summary::worst_first;
 use coracle_hub_api::overview::{LiveState, OverviewError, problems};
 

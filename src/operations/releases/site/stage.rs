@@ -151,13 +151,7 @@ impl<'a> Stage<'a> {
         let expected = self.unanswered.clone();
         seen.faults.append(&mut self.unreported);
         seen.faults.extend(self.visit(&expected).await?);
-        evidence::collect(
-            &mut self.evidence,
-            &self.site.client,
-            &seen,
-            &self.plan.baseline,
-        )
-        .await;
+        evidence::collect(self.evidence, &self.site.client, &seen, &self.plan.baseline).await;
         if self.overlap.retained.is_empty() {
             self.changes.make_room(&seen).await?;
         }

@@ -60,7 +60,7 @@ impl Fixture {
 #[tokio::test]
 async fn a_stale_copy_undoes_neither_a_withdrawal_nor_a_revocation() {
     let fixture = Fixture::new();
-    let [key, spare] = [1, 9].map(|seed| SigningKey::from_seed(seed).public());
+    let [key, spare] = [1, 9].map(|seed| SigningKey::from_seed(&[seed; 32]).unwrap().public());
     let mut stale = Vec::new();
     fixture.build(&config("a")).unwrap();
     stale.push((fixture.index(), Regression::LacksWithdrawal(2)));
@@ -156,10 +156,16 @@ fn a_site_gets_a_dropped_release_only_with_a_trusted_signature() {
             earlier: vec![first.index().into()],
             allowance: allowance.clone(),
         };
-        let verified = offer.verify(&[SigningKey::from_seed(1).public()], &Seen::default());
+        let verified = offer.verify(
+            &[SigningKey::from_seed(&[1; 32]).unwrap().public()],
+            &Seen::default(),
+        );
         verified.unwrap().channel.releases.len()
     };
     assert_eq!(releases(), 2);
-    second.open().change_key(SigningKey::from_seed(2)).unwrap();
+    second
+        .open()
+        .change_key(SigningKey::from_seed(&[2; 32]).unwrap())
+        .unwrap();
     assert_eq!(releases(), 1);
 }

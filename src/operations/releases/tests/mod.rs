@@ -43,7 +43,7 @@ impl Fixture {
     }
 
     fn open(&self) -> Publisher {
-        Publisher::open_or_create(&self.root(), SigningKey::from_seed(1)).unwrap()
+        Publisher::open_or_create(&self.root(), SigningKey::from_seed(&[1; 32]).unwrap()).unwrap()
     }
 
     fn build(&self, objects: &[Value]) -> Result<Built, PublishError> {
@@ -60,7 +60,7 @@ impl Fixture {
         let text = fs::read(self.root().join(INDEX)).unwrap();
         verify(
             &text,
-            &[SigningKey::from_seed(1).public()],
+            &[SigningKey::from_seed(&[1; 32]).unwrap().public()],
             &Seen::default(),
         )
         .unwrap()
@@ -97,7 +97,7 @@ impl Fixture {
         let mut add = |kind: &str, bytes: Vec<u8>| {
             let blob = Blob::of(&bytes);
             members.insert(format!("{BLOBS}/{}", blob.name()), bytes);
-            directory::descriptor(&format!("application/vnd.{kind}"), &blob)
+            json!({"mediaType": format!("application/vnd.{kind}"), "digest": blob.digest(), "size": blob.bytes})
         };
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         gzip.write_all(layer).unwrap();
@@ -220,7 +220,7 @@ async fn hooks_and_the_fields_of_another_cluster_are_left_out() {
     assert!(built.warnings[1].contains("selects no pod"), "{built:?}");
     assert_eq!(
         fixture.render(None).await.unwrap(),
-        [service, pod(&pulled), objects::marker(1)]
+        [service, pod(&pulled), release_marker(1)]
     );
     assert_eq!(fixture.verify().channel.releases[0].pulled_images, [pulled]);
 }

@@ -3,8 +3,8 @@
 use super::progress::{NodeState, Progress, State};
 use super::{ClusterError, ClusterUpgrade};
 use crate::stamp::own_version;
+use coracle_binary::Binary;
 use coracle_binary::ReadError;
-use coracle_binary::{Binary, Version};
 use coracle_client::Client;
 use coracle_host::folder_watch::Watch;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,6 @@
 //! the installed file decides.
 
 use super::error::{UpgradeError, in_file};
-use crate::stamp::own_version;
 use coracle_binary::Version;
 use coracle_binary::file::digest;
 use coracle_host::if_found;

@@ -340,6 +340,7 @@ fn is_own(root: &Path, path: &Path, volume: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::Value;
 
     fn claim(change: &Value) -> PersistentVolumeClaim {
         let mut claim = json!({"metadata": {"name": "c", "namespace": "n", "uid": "u", "annotations": {

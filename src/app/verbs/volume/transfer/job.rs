@@ -3,7 +3,6 @@
 use crate::interrupts::Interrupts;
 use anyhow::{anyhow, bail, ensure};
 use coracle_applications::helper_pod::{CONTAINER, command};
-pub use coracle_applications::helper_pod::{MOUNT_PATH, pod_spec};
 use coracle_kubectl::connect::Session;
 use coracle_kubectl::remote::{SessionResult, Socket, Target, copy_streams, open};
 use coracle_kubectl::verbs::exec::query;

@@ -214,7 +214,7 @@ mod tests {
     /// Files and empty directories.
     fn listing(root: &TempDir) -> String {
         let mut paths = Vec::new();
-        archive::visit(root.path(), |path, found| {
+        coracle_tree_archive::archive::visit(root.path(), |path, found| {
             if found.is_file() || path.read_dir()?.next().is_none() {
                 let path = path.strip_prefix(root).unwrap();
                 paths.push(path.display().to_string());
