@@ -1,45 +1,53 @@
 #!/usr/bin/env bash
-# Checks the product for a 32-bit board with musl, without the features that tests add to its dependencies:
+# Checks the product for other systems, without the features that tests add to its dependencies:
 #
-#   cross/check.sh types     as `cargo check` does
-#   cross/check.sh doc       checks the crates' documentation, and fails on a warning
+#   cross/check.sh types     for a 32-bit board with musl, as `cargo check` does
+#   cross/check.sh doc       the crates' documentation for that board; fails on a warning
+#   cross/check.sh client    the client's types for macOS and Windows; fails on a warning, and needs no SDK
 #
 # Unlike build.sh it uses stable flags and the profile `dev`, so it shares macros and build scripts with the tests' build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-TARGET=armv7-unknown-linux-musleabihf
 tools=${CORACLE_CROSS_TOOLS:-$PWD/target/cross-tools}
 export RUSTDOC=$PWD/cross/rustdoc-check.sh
 
-# Puts the metadata of the standard library into `sysroot`, by checking an empty crate.
+# Puts the metadata of the standard library for `target` into `sysroot`, by checking an empty crate.
 make_sysroot() {
-  local crate=$sysroot.new libraries=lib/rustlib/$TARGET/lib
+  local crate=$sysroot.new libraries=lib/rustlib/$target/lib
   cross/rust-src.sh "$tools/rust-src"
   mkdir -p "$crate"/{src,"$libraries"}
   touch "$crate/src/lib.rs"
   printf '[workspace]\n[package]\nname = "empty"\nedition = "2024"\n' > "$crate/Cargo.toml"
 
-  RUSTC_BOOTSTRAP=1 cargo check --manifest-path "$crate/Cargo.toml" --target-dir "$crate/target" --target $TARGET -Zbuild-std
-  mv "$crate/target/$TARGET"/debug/build/*/*/out/*.rmeta "$crate/$libraries"
+  RUSTC_BOOTSTRAP=1 cargo check --manifest-path "$crate/Cargo.toml" --target-dir "$crate/target" --target "$target" -Zbuild-std
+  mv "$crate/target/$target"/debug/build/*/*/out/*.rmeta "$crate/$libraries"
   mv "$crate" "$sysroot"
 }
 
+targets=(armv7-unknown-linux-musleabihf)
 case ${1:-} in
   types) command=(check --features coracle-cli/witness --bins) ;;
   doc) command=(doc --features coracle-cli/witness --lib --no-deps --document-private-items --keep-going) ;;
-  *) echo "usage: cross/check.sh types|doc" >&2; exit 2 ;;
+  client) command=(check --package coracle-laptop --config "build.warnings = 'deny'") targets=(aarch64-apple-darwin x86_64-pc-windows-gnu) ;;
+  *) echo "usage: cross/check.sh types|doc|client" >&2; exit 2 ;;
 esac
-
-sysroot=$tools/sysroot-$(rustc --version | cut -d ' ' -f 2)
-if [ ! -d "$sysroot" ]; then
-  echo "adding the target $TARGET to your Rust toolchain, unless it has it" >&2
-  if rustup target add $TARGET 2> /dev/null; then sysroot=$(rustc --print sysroot); else make_sysroot; fi
+if [ "$1" != client ]; then
+  libcontainer=$(cross/patch-libcontainer.sh "$tools")
+  command+=(--config "$libcontainer")
 fi
-libcontainer=$(cross/patch-libcontainer.sh "$tools")
 
 # A setting for ring's library replaces its build script, which would need a C compiler for the target.
 ring=$(sed -n '/^name = "ring"$/{n; s/version = "\(.*\)"/ring_core_\1_/; y/./_/; p}' Cargo.lock)
 
-cargo "${command[@]}" --locked --target $TARGET --config "$libcontainer" --config "target.$TARGET.$ring.rustc-link-lib = []" \
-  --config "target.$TARGET.rustflags = ['--sysroot=$sysroot']" \
-  --config "target.$TARGET.rustdocflags = ['--sysroot=$sysroot', '-Dwarnings', '-Arustdoc::private_intra_doc_links']"
+for target in "${targets[@]}"; do
+  sysroot=$tools/sysroot-$target-$(rustc --version | cut -d ' ' -f 2)
+  if [ ! -d "$sysroot" ]; then
+    echo "adding the target $target to your Rust toolchain, unless it has it" >&2
+    if rustup target add "$target" 2> /dev/null; then sysroot=$(rustc --print sysroot); else make_sysroot; fi
+  fi
+
+  command+=(--target "$target" --config "target.$target.$ring.rustc-link-lib = []"
+    --config "target.$target.rustflags = ['--sysroot=$sysroot']"
+    --config "target.$target.rustdocflags = ['--sysroot=$sysroot', '-Dwarnings', '-Arustdoc::private_intra_doc_links']")
+done
+cargo "${command[@]}" --locked

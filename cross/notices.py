@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Prints the licence notices of everything that is linked into a binary. Fails if one is missing.
 
-    cross/notices.py TARGET BINARY
+    cross/notices.py TARGET BINARY [PACKAGE]
 
 Run it in the checkout, and with the tools, that have built the binary.
 """
@@ -61,9 +61,10 @@ def is_notice(path: Path) -> bool:
     return is_named and path.suffix not in SOURCE_SUFFIXES and path.is_file()
 
 
-def print_crates(texts: Texts, target: str, sysroot: Path) -> None:
+def print_crates(texts: Texts, target: str, packages: list[str], sysroot: Path) -> None:
     # Without --package, cargo selects the same features as for cross/build.sh.
     options = ["--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{l}|{r}|", "--color=never"]
+    options += [f"--package={package}" for package in packages]
     tree = output("cargo", "tree", f"--target={target}", *options)
     crates = {line.rpartition("|")[0] for line in tree.splitlines() if line and f" ({CHECKOUT}" not in line}
     cargo_home = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"))
@@ -123,7 +124,7 @@ def print_runtime(texts: Texts, binary: Path, sysroot: Path) -> None:
 
 
 def main() -> None:
-    if len(sys.argv) != 3:
+    if len(sys.argv) not in (3, 4):
         sys.exit(__doc__)
     sysroot = Path(output("rustc", "--print", "sysroot").strip())
     licences = sysroot / "share/doc/rust/licenses"
@@ -132,8 +133,10 @@ def main() -> None:
 
     texts = Texts()
     print(HEADER, end="")
-    print_crates(texts, sys.argv[1], sysroot)
-    print_runtime(texts, Path(sys.argv[2]), sysroot)
+    print_crates(texts, sys.argv[1], sys.argv[3:], sysroot)
+    # On macOS and Windows, the runtime is the system's.
+    if "-linux-" in sys.argv[1]:
+        print_runtime(texts, Path(sys.argv[2]), sysroot)
     print_rust(texts, sysroot)
     for number, text in enumerate(texts.texts, 1):
         print(f"\n-------- text {number} --------\n\n{text}")

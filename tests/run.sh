@@ -139,6 +139,7 @@ later_builds() {
   quick_checks
   at_low_priority lint_other_programs
   step armv7-types env -u RUSTC_WORKSPACE_WRAPPER cross/check.sh types
+  step client-types env -u RUSTC_WORKSPACE_WRAPPER cross/check.sh client
 }
 
 extended() {

@@ -52,8 +52,59 @@ jobs:
             dist/THIRD-PARTY-NOTICES-*
           if-no-files-found: error
 
+  client:
+    strategy:
+      matrix:
+        include:
+          - {target: aarch64-apple-darwin, runner: macos-15}
+          - {target: x86_64-apple-darwin, runner: macos-15-intel}
+          - {target: x86_64-pc-windows-msvc, runner: windows-2025}
+          - {target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm}
+          - {target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Build it as the manual says, and start it
+        run: |
+          cargo install --locked --path client --root installed --target ${{ matrix.target }}
+          installed/bin/coracle --version
+          installed/bin/coracle compose --help
+      - uses: actions/upload-artifact@v6
+        with:
+          name: client-${{ matrix.target }}
+          path: installed/bin
+          if-no-files-found: error
+
+  package-clients:
+    needs: client
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v7
+        with:
+          pattern: client-*
+          path: clients
+      - run: |
+          for directory in clients/client-*; do
+            cross/package-client.sh "${directory#clients/client-}" "$directory"/coracle*
+          done
+      - uses: actions/upload-artifact@v6
+        with:
+          name: dist-clients
+          path: dist
+          if-no-files-found: error
+
   publish:
-    needs: [checks, package]
+    needs: [checks, package, package-clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -328,6 +328,18 @@ check_releases() {
   privileged tests/applications/releases_upgrade.sh "$(files_of last-release)" "$SHIPPED"
 }
 
+step windows-client x86_64 'the client for Windows, under Wine, with a cluster, a hub and a site; needs micromamba'
+check_windows_client() {
+  local wine target=x86_64-pc-windows-gnu
+  install_for_applications
+  install_packages busybox-static gcc-mingw-w64-x86-64-win32 jq
+  install_rust
+  rustup target add $target
+  cargo build --locked --release --package coracle-laptop --target $target
+  wine=$(privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" tests/release/debian/wine.sh)
+  privileged tests/applications/windows_client.sh "$SHIPPED" target/$target/release/coracle.exe "$wine"
+}
+
 step fleet "$HOST" 'a hub of three and ten sites behind NAT, with kubectl, Helm and a browser; needs micromamba' tests/fleet
 check_fleet() {
   install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" busybox-static chromium iproute2 python3-venv tinyproxy-bin

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Makes minimal roots of the newest stable Debian, for fresh.sh and kernel.sh. Needs root and mmdebstrap.
+# Makes minimal roots of the newest stable Debian, for fresh.sh, kernel.sh and wine.sh. Needs root and mmdebstrap.
 
 SUITE=trixie
 BASE_PACKAGES=ca-certificates,git,mount,passwd,sudo
