@@ -3,6 +3,7 @@
 //! The client also runs on macOS and Windows. `system/` has what differs there, and what only a node needs is left out.
 
 pub mod back_off;
+pub mod deep_walk;
 mod directory_lock;
 pub mod pacing;
 mod page_cache;
@@ -29,6 +30,8 @@ pub use walk::{walk, walk_error};
 mod directory_watch;
 #[cfg(target_os = "linux")]
 pub mod disks;
+#[cfg(target_os = "linux")]
+pub mod exchange;
 #[cfg(target_os = "linux")]
 pub mod folder_watch;
 #[cfg(target_os = "linux")]
