@@ -1,10 +1,15 @@
 //! Services that use another's network, and fixed addresses.
 
-use crate::common::{eventually, seen};
+use crate::common::background::Background;
+use crate::common::network::NetworkNamespace;
+use crate::common::{TestNode, eventually, run, seen};
 use crate::compose_selection::Project;
+use std::fs;
+use std::path::Path;
 
 tests![
     services_behind_a_vpn_change_singly,
+    a_vpn_that_ends_without_a_node_process_leaves_no_route,
     a_fixed_address_holds_inside_its_project,
 ];
 
@@ -96,6 +101,70 @@ fn services_behind_a_vpn_change_singly() {
     });
     project.run("exec app cat /proc/net/dev").must_say("eth0");
     project.remove();
+}
+
+/// The host's ID of a process in this network namespace whose root has this file.
+fn process_with(network: &str, file: &str) -> String {
+    let mut processes = fs::read_dir("/proc").unwrap().flatten();
+    let found = processes.find(|process| {
+        let path = process.path();
+        fs::read_link(path.join("ns/net")).is_ok_and(|own| own == Path::new(network))
+            && fs::read_to_string(path.join("comm")).is_ok_and(|name| name == "sleep\n")
+            && path.join("root").join(file).exists()
+    });
+    found.expect(file).file_name().into_string().unwrap()
+}
+
+fn a_vpn_that_ends_without_a_node_process_leaves_no_route() {
+    let mut node = TestNode::start();
+    crate::import_busybox(&node);
+    let services = [
+        ("vpn", "restart: always"),
+        ("app", "network_mode: 'service:vpn'"),
+    ];
+    let project = Project::new("compose-vpn", &services);
+    let compose = |node: &TestNode, line: &str| run(&mut project.command(node, line));
+    let network_of = |node: &TestNode, service: &str| {
+        let link = compose(node, &format!("exec {service} readlink /proc/self/ns/net"));
+        link.ok.then(|| link.stdout.trim().to_owned())
+    };
+
+    compose(&node, "up -d").must();
+    compose(&node, "exec vpn touch /of-vpn").must();
+    compose(&node, "exec app touch /of-app").must();
+    let first = network_of(&node, "app").unwrap();
+    let (vpn, app) = (
+        process_with(&first, "of-vpn"),
+        process_with(&first, "of-app"),
+    );
+    let routes = || fs::read_to_string(format!("/proc/{app}/net/route")).unwrap();
+    assert!(routes().contains("eth0"));
+
+    node.kill_hard();
+    let vpn = nix::unistd::Pid::from_raw(vpn.parse().unwrap());
+    nix::sys::signal::kill(vpn, nix::sys::signal::Signal::SIGKILL).unwrap();
+    assert!(eventually(|| !seen(routes()).contains("eth0")));
+
+    // The next process gives both a new network, and the old one never gets a route.
+    let changes = tempfile::NamedTempFile::new().unwrap();
+    let mut ip = NetworkNamespace::of_process(&app).command("ip");
+    ip.args(["-4", "monitor", "route"]);
+    let mut monitor = Background::spawn(ip.stdout(changes.reopen().unwrap()));
+    node.up();
+    assert!(eventually(|| {
+        let next = network_of(&node, "app");
+        next.as_ref().is_some_and(|next| *next != first) && next == network_of(&node, "vpn")
+    }));
+    compose(&node, "exec app cat /of-app /proc/net/route").must_say("eth0");
+
+    assert!(!monitor.has_ended());
+    let changes = fs::read_to_string(&changes).unwrap();
+    assert!(
+        changes.lines().all(|line| line.starts_with("Deleted")),
+        "{changes}"
+    );
+    drop(monitor);
+    node.reset().must();
 }
 
 fn a_fixed_address_holds_inside_its_project() {

@@ -1,9 +1,10 @@
 //! Which services and volumes a verb of `coracle compose` changes.
 
 use crate::busybox::IMAGE;
-use crate::common::CommandResult;
+use crate::common::{CommandResult, TestNode, coracle, run};
 use crate::shared;
 use std::fs;
+use std::process::Command;
 use tempfile::TempDir;
 
 tests![
@@ -45,10 +46,16 @@ impl Project {
             .expect("Compose file");
     }
 
-    pub fn run(&self, line: &str) -> CommandResult {
+    pub fn command(&self, node: &TestNode, line: &str) -> Command {
         let file = format!("--file={}/compose.yaml", self.directory.path().display());
-        let words = ["compose", &file].into_iter().chain(line.split(' '));
-        shared().coracle(&words.collect::<Vec<_>>())
+        let mut command = coracle();
+        command.env("KUBECONFIG", node.kubeconfig());
+        command.args(["compose", &file]).args(line.split(' '));
+        command
+    }
+
+    pub fn run(&self, line: &str) -> CommandResult {
+        run(&mut self.command(&shared(), line))
     }
 
     pub fn pod_of(&self, service: &str) -> String {

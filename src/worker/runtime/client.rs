@@ -8,8 +8,8 @@ use super::connection::Connection;
 use super::exec::ExecSession;
 use super::exec_files::Sweeper;
 use super::protocol::{
-    CONFIG_FILE, IPC_OWNER_LINK, LOG_FLOOD_FILE, NETWORK_OWNER_LINK, PID_FILE, Request, Response,
-    SOCKET_FILE, ShimConfig,
+    CONFIG_FILE, IPC_OWNER_LINK, LOG_FLOOD_FILE, NETWORK_CUT_FILE, NETWORK_OWNER_LINK, PID_FILE,
+    Request, Response, SOCKET_FILE, ShimConfig, network_shared_file,
 };
 use super::removal::remove_dead_pod;
 use super::spawn::spawn_shim;
@@ -265,6 +265,8 @@ impl Runtime {
     /// These links are no part of the [`SandboxSpec`], because the shims of earlier releases send that back.
     fn link_to_owner(&self, path: &Path, owner: &NetworkOwner) -> io::Result<()> {
         let its = self.config.run_dir.join(&owner.pod_uid);
+        fs::write(its.join(network_shared_file(&owner.container)), "")?;
+
         // A VPN client names its resolver there, for all users of its network.
         for name in [RESOLV_CONF, "hosts"] {
             fs::remove_file(path.join(name))?;
@@ -275,6 +277,12 @@ impl Runtime {
             symlink(&its, path.join(IPC_OWNER_LINK))?;
         }
         symlink(its, path.join(NETWORK_OWNER_LINK))
+    }
+
+    /// Whether the pod's shim has taken its link down, which must stay so. See [`NetworkOwner`].
+    pub fn is_network_cut(&self, pod_uid: &str) -> io::Result<bool> {
+        let directory = self.config.run_dir.join(pod_uid);
+        directory.join(NETWORK_CUT_FILE).try_exists()
     }
 
     /// Identifies the pod's network namespace. `None`: it has no sandbox.

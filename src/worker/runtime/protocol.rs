@@ -22,9 +22,16 @@ pub const SOCKET_FILE: &str = "shim.sock";
 pub const NETWORK_OWNER_LINK: &str = "network-owner";
 /// The same for its IPC namespace and `/dev/shm`.
 pub const IPC_OWNER_LINK: &str = "ipc-owner";
+/// The shim has taken the pod's link down, because the container with a [`network_shared_file`] has ended.
+pub const NETWORK_CUT_FILE: &str = "network-cut";
 pub const PID_FILE: &str = "shim.pid";
 /// The shim creates it whenever it slows down a flood of output.
 pub const LOG_FLOOD_FILE: &str = "log.flood";
+
+/// The node creates it when another pod enters the network namespace that this container guards.
+pub fn network_shared_file(container: &str) -> String {
+    format!("network-shared-{container}")
+}
 
 /// Configuration of a shim.
 #[derive(Debug, Clone, Serialize, Deserialize)]

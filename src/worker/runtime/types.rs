@@ -48,6 +48,8 @@ pub struct SandboxSpec {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkOwner {
     pub pod_uid: String,
+    /// When it ends, the pod's shim takes the link down for good.
+    pub container: String,
     /// The sandbox also gets its IPC namespace and `/dev/shm`.
     pub shares_ipc: bool,
 }

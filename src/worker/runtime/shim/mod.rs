@@ -22,6 +22,7 @@ mod host_devices;
 mod host_runtime;
 mod id_mapped_mounts;
 mod idmap;
+mod kill_switch;
 mod launch;
 mod log_throttle;
 mod namespaces;

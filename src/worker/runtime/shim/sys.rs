@@ -6,7 +6,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::time::TimeValLike;
 use std::io;
-use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 /// The CPU time of this process, without its children.
@@ -135,6 +135,28 @@ pub fn set_controlling_terminal() -> io::Result<()> {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
+}
+
+/// Takes a link of this network namespace down, which also removes its routes.
+pub fn set_link_down(name: &str) -> io::Result<()> {
+    let socket = std::os::unix::net::UnixDatagram::unbound()?;
+    // SAFETY: all zeros are a valid `ifreq`, with an empty name.
+    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    let name = name.bytes().take(libc::IFNAMSIZ - 1);
+    for (letter, byte) in request.ifr_name.iter_mut().zip(name) {
+        *letter = libc::c_char::from_ne_bytes([byte]);
+    }
+
+    // The request has no flags, so also not IFF_UP.
+    // SAFETY: `request` is valid during the call.
+    let result = unsafe {
+        libc::ioctl(
+            socket.as_raw_fd(),
+            libc::SIOCSIFFLAGS as libc::Ioctl,
+            &raw const request,
+        )
+    };
+    Ok(nix::Error::result(result).map(drop)?)
 }
 
 pub fn detach_standard_streams() -> io::Result<()> {

@@ -145,6 +145,14 @@ impl Worker {
             return Ok(ip.map_err(|e| e.to_string())?.v4.to_string());
         }
 
+        let is_cut = self.ctx.runtime.is_network_cut(&self.uid);
+        if is_cut.map_err(|e| e.to_string())? {
+            return Err(
+                "its link stays down, because other services use its network and it has ended"
+                    .to_owned(),
+            );
+        }
+
         let ip = self
             .ctx
             .network

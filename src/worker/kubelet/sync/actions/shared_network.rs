@@ -1,7 +1,7 @@
 //! Runs Compose services in the network namespace of another, such as a VPN client.
 //!
 //! They have no network while that owner does not run, so that nothing leaves beside its tunnel. Its next run gets a new sandbox, and
-//! they restart in that.
+//! they restart in that. The owner's shim takes the link down first, so that holds without a node process too.
 
 use crate::inventory::PodView;
 use crate::pod::state::Sandbox;
@@ -65,6 +65,7 @@ impl Worker {
         })?;
         Some(NetworkOwner {
             pod_uid: uid_of(owner).to_owned(),
+            container: shared.owner.clone(),
             shares_ipc: shared.shares_ipc,
         })
     }
@@ -146,6 +147,11 @@ impl Worker {
 
     /// Whether its run has ended while other pods may be in its network namespace.
     fn has_left_users_behind(&self) -> bool {
+        // The shim does not know whether they have left, and the next run needs a link.
+        if matches!(self.ctx.runtime.is_network_cut(&self.uid), Ok(true)) {
+            return true;
+        }
+
         let mut records = self.state.containers.values();
         let has_ended = records.any(|record| {
             record.service.is_some() && record.in_current_sandbox && !record.is_running()

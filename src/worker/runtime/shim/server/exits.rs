@@ -3,7 +3,7 @@
 use super::{Server, now_ms};
 use crate::protocol::{FromShim, Response};
 use crate::shim::container::read_output;
-use crate::shim::sys;
+use crate::shim::{kill_switch, sys};
 use crate::types::{ContainerState, Exit, RunId};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
@@ -59,6 +59,8 @@ impl Server {
         let Some(container) = self.containers.get_mut(at) else {
             return;
         };
+        kill_switch::container_exited(&self.directory, &container.status.run.container);
+
         if self.pod_init.is_some() || self.config.spec.host_pid {
             // Processes of a shared PID namespace may outlive the container's first one, so kill them, as containerd
             // does. In a namespace of its own the kernel does it.
