@@ -55,6 +55,19 @@ services:
     stop_grace_period: 1s
 ";
 
+const VISITOR: &str = r"
+apiVersion: v1
+kind: Pod
+metadata: {name: visitor, namespace: shop}
+spec:
+  nodeName: NODE
+  restartPolicy: Never
+  securityContext: {fsGroup: 7}
+  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
+  containers:
+  - {name: main, image: 'test.local/busybox:1', command: ['true'], volumeMounts: [{name: data, mountPath: /data}]}
+";
+
 struct Project<'a> {
     server: &'a TestNode,
     directory: TempDir,
@@ -124,6 +137,20 @@ fn a_project_fails_over_unless_it_has_data_on_the_host() {
         let volumes = server.coracle(&["volume", "ls"]).stdout;
         volumes.matches(" 2/2 ").count() == 2
     }));
+
+    // As in a local claim, another pod's group changes no file.
+    let modes = || {
+        shop.compose("exec db stat -c %a:%g /v /v/journal")
+            .must()
+            .stdout
+    };
+    let before = modes();
+    server.apply(&VISITOR.replace("NODE", &first.name));
+    server.wait_for("shop", "pod/visitor", "{.status.phase}", "Succeeded");
+    assert_eq!(modes(), before);
+    server
+        .kubectl(&["delete", "pod", "visitor", "-n", "shop"])
+        .must();
 
     let only_db = format!("up --dry-run --node {} db", second.name);
     shop.compose(&only_db).must_fail_with("without service");

@@ -3,6 +3,7 @@
 
 use super::{VolumeError, disk, set_mode};
 use crate::host::walk::walk;
+use crate::spec::volumes::CsiVolume;
 use k8s_openapi::api::core::v1::Pod;
 use std::fs;
 use std::io::ErrorKind;
@@ -32,6 +33,14 @@ impl Ownership {
             on_root_mismatch: context
                 .and_then(|c| c.fs_group_change_policy.as_deref())
                 .is_some_and(|policy| policy == "OnRootMismatch"),
+        }
+    }
+
+    pub fn of_csi_volume(pod: &Pod, volume: &CsiVolume) -> Ownership {
+        if volume.keeps_owners {
+            Ownership::default()
+        } else {
+            Ownership::of(pod)
         }
     }
 

@@ -45,6 +45,8 @@ pub struct CsiVolume {
     pub access_modes: Vec<String>,
     pub mount_options: Vec<String>,
     pub read_only: bool,
+    /// The pod's `fsGroup` does not apply to it.
+    pub keeps_owners: bool,
     pub attributes: BTreeMap<String, String>,
     pub stage_secret: Option<SecretName>,
     pub publish_secret: Option<SecretName>,
@@ -107,6 +109,7 @@ impl CsiVolume {
                 .unwrap_or_default(),
             mount_options: mount_options(volume),
             read_only: read_only || source.read_only == Some(true),
+            keeps_owners: false,
             attributes: source.volume_attributes.clone().unwrap_or_default(),
             stage_secret: source.node_stage_secret_ref.as_ref().map(Into::into),
             publish_secret: source.node_publish_secret_ref.as_ref().map(Into::into),

@@ -1,5 +1,5 @@
 //! Gives the claims on this node's disk to a pod's `fsGroup`, when upstream does so for `local` volumes: before the pod
-//! starts, and only if no other pod uses the claim.
+//! starts, and only if no other pod uses the claim. Also decides which claims are exempt, whatever their storage.
 
 use super::volumes::Failure;
 use crate::inventory::events::Kind;
@@ -16,6 +16,13 @@ use std::path::{Path, PathBuf};
 
 /// With `hostPath`, a claim asks k3s's provisioner for a volume without `fsGroup`.
 const VOLUME_TYPE: &str = "volumeType";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Storage {
+    Local,
+    /// A storage driver, such as that of replicated volumes, applies the group when it mounts the volume.
+    Driver,
+}
 
 /// The directories to which `fsGroup` applies, by volume.
 pub(super) fn directories(plans: &[(String, Plan)]) -> BTreeMap<String, PathBuf> {
@@ -35,8 +42,8 @@ impl Worker {
         let Some(group) = ownership.group else {
             return Ok(());
         };
-        // A new node process finds the volumes of running pods again. A backup's pod may have its group from a webhook.
-        if self.has_sandbox() || runs_backup_steps(pod) {
+        // A new node process finds the volumes of running pods again.
+        if self.has_sandbox() {
             return Ok(());
         }
 
@@ -44,7 +51,7 @@ impl Worker {
             let Some(directory) = directories.remove(volume) else {
                 continue;
             };
-            if self.keeps_owners(volume, &claim).await? {
+            if self.keeps_owners(pod, volume, Storage::Local).await? {
                 continue;
             }
             if self.is_in_use(&claim).await {
@@ -60,11 +67,24 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether the claim is exempt. That of a Compose project is, because it has the files of all its services.
-    async fn keeps_owners(&self, volume: &str, claim: &ClaimKey) -> Result<bool, Failure> {
-        let (namespace, name) = claim;
+    /// Whether the volume's claim is exempt. That of a Compose project is, because it has the files of all its services.
+    pub(super) async fn keeps_owners(
+        &self,
+        pod: &Pod,
+        volume: &str,
+        storage: Storage,
+    ) -> Result<bool, Failure> {
+        let claim = claims_of(pod).find(|(name, _)| *name == volume);
+        let (Some((_, (namespace, name))), Some(_)) = (claim, Ownership::of(pod).group) else {
+            return Ok(false);
+        };
+        // A backup's pod may have its group from a webhook.
+        if runs_backup_steps(pod) {
+            return Ok(true);
+        }
+
         let client = &self.ctx.client;
-        let found = client.get::<PersistentVolumeClaim>(Some(namespace), name);
+        let found = client.get::<PersistentVolumeClaim>(Some(&namespace), &name);
         let found = found.await.map_err(|error| Failure::new(volume, error))?;
 
         let labels = found.metadata.labels.unwrap_or_default();
@@ -78,7 +98,8 @@ impl Worker {
 
         let annotations = found.metadata.annotations.unwrap_or_default();
         let volume_type = annotations.get(VOLUME_TYPE);
-        Ok(volume_type.is_some_and(|name| name.eq_ignore_ascii_case("hostPath")))
+        Ok(storage == Storage::Local
+            && volume_type.is_some_and(|name| name.eq_ignore_ascii_case("hostPath")))
     }
 
     /// Whether another pod runs with the claim. A backup does not count, or it would leave the application without access.

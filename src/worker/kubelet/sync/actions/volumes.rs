@@ -1,5 +1,6 @@
 //! Creates volumes before the sandbox and updates them while the pod runs.
 
+use super::fs_group::Storage;
 use super::retry_ms;
 use super::volume_files::{Wanted, Written};
 use crate::containers::images::{PullDecision, PullPolicy, pull_decision};
@@ -281,11 +282,13 @@ impl Worker {
                 continue;
             };
             let failed = |message: String| Failure::new(name, message);
+            let mut planned = planned.clone();
             // Boxed: few pods have such volumes, and the futures would enlarge every worker.
-            let mounting = Box::pin(self.ctx.csi.mount(pod, planned)).await;
+            planned.keeps_owners = Box::pin(self.keeps_owners(pod, name, Storage::Driver)).await?;
+            let mounting = Box::pin(self.ctx.csi.mount(pod, &planned)).await;
             let (path, requires_republish) = mounting.map_err(failed)?;
             if requires_republish {
-                republished.push((**planned).clone());
+                republished.push((*planned).clone());
             }
             let volume = pod_volumes(pod).iter().find(|volume| volume.name == *name);
             if let Some(claim) = volume.and_then(|volume| volumes::claim_name(pod, volume)) {

@@ -96,7 +96,7 @@ impl Csi {
         mut context: Context,
     ) -> Result<PathBuf, String> {
         let capabilities = driver.capabilities().await?;
-        let ownership = Ownership::of(pod);
+        let ownership = Ownership::of_csi_volume(pod, volume);
         let group = ownership.group.filter(|_| capabilities.sets_group);
         let capability = capability(volume, capabilities, group);
         context.volume.clone_from(&volume.attributes);

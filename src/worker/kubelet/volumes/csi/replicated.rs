@@ -79,7 +79,7 @@ impl Csi {
             )
             .map_err(|error| format!("cannot mount {}: {error}", target.display()))?;
         }
-        let ownership = Ownership::of(pod);
+        let ownership = Ownership::of_csi_volume(pod, volume);
         if ownership.group.is_some() && !volume.read_only {
             crate::volumes::apply_in_child(ownership, &source).await?;
         }
