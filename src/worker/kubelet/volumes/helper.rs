@@ -2,7 +2,9 @@
 //! process then stays responsive, and can end.
 
 use super::Ownership;
-use super::compose::{self, ClaimMount, Request, attributes, down, import, stall, whole_claim};
+use super::compose::{
+    self, ClaimMount, Request, attributes, down, import, replaced, stall, whole_claim,
+};
 use super::nfs::program as nfs;
 use crate::volumes::await_attach;
 use coracle_host::back_off;
@@ -107,6 +109,9 @@ pub fn main(arguments: &[String]) -> ExitCode {
                     .map_err(|error| error.to_string())
             })
             .map(|targets| println!("{}", serde_json::json!(targets))),
+        [replaced::LIST_REPLACED, root] => replaced::list(Path::new(root))
+            .map(|found| print!("{}", serde_json::json!(found)))
+            .map_err(|error| error.to_string()),
         [import::WAIT, root] => import::wait(Path::new(root)).map_err(|error| error.to_string()),
         [import::RECEIVE, root, path, replaces] => {
             let input = io::stdin().lock();

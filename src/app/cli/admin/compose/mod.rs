@@ -35,6 +35,7 @@ mod orders;
 mod pause;
 mod plan;
 mod ports;
+mod prune;
 mod ps;
 mod pull;
 mod refused_flags;
@@ -103,6 +104,8 @@ enum ComposeVerb {
     Kill(lifecycle::KillArgs),
     /// Remove stopped services.
     Rm(remove::RemoveArgs),
+    /// List and delete the old volumes without a name, which `up` has moved aside.
+    Prune(prune::PruneArgs),
     /// Copy a volume or bind of the stopped project into a local directory.
     Export(export::ExportArgs),
     /// Copy a local directory into a volume or bind of the stopped project.
@@ -192,6 +195,7 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         ComposeVerb::Restart(args) => Box::pin(lifecycle::restart(&args, context)).await,
         ComposeVerb::Kill(args) => lifecycle::kill(&args, context).await,
         ComposeVerb::Rm(args) => Box::pin(remove::rm(&args, context)).await,
+        ComposeVerb::Prune(args) => Box::pin(prune::run(&args, context)).await,
         ComposeVerb::Run(args) => Box::pin(run::run(&args, context)).await,
         ComposeVerb::Cp(args) => Box::pin(copy::run(&args, context)).await,
         ComposeVerb::Pull(args) => pull::run(&args, context).await,

@@ -108,7 +108,7 @@ pub async fn mark_removed(
             }
             if has_volume == Some(true) && !crate::admin::operation::is_quiet() {
                 eprintln!(
-                    "As under Docker, the next `up` gives service {} new volumes without a name. The old ones stay in the claim.",
+                    "As under Docker, the next `up` gives service {} new volumes without a name. The old ones stay in the claim until `coracle compose prune`.",
                     container.service
                 );
             }
@@ -156,7 +156,7 @@ pub async fn renew(deployed: &Deployed, container: &Container) -> Result<(), any
     Ok(())
 }
 
-/// Imports an empty directory in place of the volumes, which keeps their data as any replacing import does.
+/// Imports an empty directory in place of the volumes, which keeps their data as any replacing import does, unless they are empty.
 async fn set_aside(deployed: &Deployed, service: &str) -> Result<(), anyhow::Error> {
     let empty = tempfile::Builder::new()
         .permissions(Permissions::from_mode(0o755))
@@ -168,7 +168,7 @@ async fn set_aside(deployed: &Deployed, service: &str) -> Result<(), anyhow::Err
     let kept = kept.with_context(|| format!("cannot give {service} new volumes without a name"))?;
     if !kept.is_empty() {
         eprintln!(
-            "Service {service} gets new volumes without a name. The old ones are in claim {}/{} as {kept}; `coracle compose export {kept} DIRECTORY` copies them out.",
+            "Service {service} gets new volumes without a name. The old ones are in claim {}/{} as {kept}; `coracle compose export {kept} DIRECTORY` copies them out, and `coracle compose prune` lists and deletes all old ones.",
             deployed.namespace_name,
             compose::CLAIM
         );

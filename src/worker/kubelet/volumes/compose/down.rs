@@ -1,19 +1,21 @@
 //! The part of `coracle compose down --volumes` that runs in a pod, like [`super::import`].
 
 use super::claim::{Claim, STATE};
+use super::replaced::{self, UNNAMED_VOLUMES};
 use super::{Error, seeds};
 use crate::host::walk::walk;
 use crate::volumes::{disk, if_found};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The helper's step; after it come the claim's directory and the volumes' paths in it. It prints a [`Remainder`] as JSON.
 pub const DELETE_VOLUMES: &str = "delete-volumes";
 /// Before the paths: the volumes stay unless the claim has other data. Then the claim can be deleted whole, and brought back.
 pub const ONLY_BESIDE_DATA: &str = "--only-beside-data";
 /// The claim's directories for volumes with and without a name.
-pub const ALL_VOLUMES: [&str; 2] = ["volumes", "anonymous"];
+pub const ALL_VOLUMES: [&str; 2] = ["volumes", UNNAMED_VOLUMES];
 
 /// What the claim has besides those volumes, as paths in the claim.
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,15 +50,16 @@ pub(crate) fn delete_volumes(root: &Path, paths: &[&str]) -> Result<Remainder, E
     claim.sync()?;
     claim.discard_staged()?;
 
-    remainder(&claim, root, &[])
+    remainder(&claim, root, paths)
 }
 
 fn remainder(claim: &Claim, root: &Path, volumes: &[&str]) -> Result<Remainder, Error> {
     let records = seeds::Records::load(claim)?;
-    let is_other = |path: &Path| {
-        let mut skipped = volumes.iter().chain([&STATE]);
-        skipped.all(|skipped| path != root.join(skipped))
-    };
+    let mut skipped = predecessors(claim, volumes)?;
+    skipped.extend(volumes.iter().chain([&STATE]).map(PathBuf::from));
+    let skipped: BTreeSet<PathBuf> = skipped.iter().map(|path| root.join(path)).collect();
+    let is_other = |path: &Path| !skipped.contains(path);
+
     let mut copies = Vec::new();
     for entry in walk(root, |entry| is_other(&entry.path())) {
         let entry = entry.map_err(disk("read", root))?;
@@ -74,4 +77,15 @@ fn remainder(claim: &Claim, root: &Path, volumes: &[&str]) -> Result<Remainder, 
         copies.push(name);
     }
     Ok(Remainder::Copies(copies))
+}
+
+/// The old volumes without a name that `volumes` have replaced. They are no other data, so they go with the claim.
+/// If that stays, so do they, as under Docker.
+fn predecessors(claim: &Claim, volumes: &[&str]) -> Result<Vec<PathBuf>, Error> {
+    let is_among_volumes = |origin: &Path| {
+        origin.starts_with(UNNAMED_VOLUMES) && volumes.iter().any(|path| origin.starts_with(path))
+    };
+    let mut found = replaced::origins(claim)?;
+    found.retain(|(_, origin)| origin.as_deref().is_some_and(is_among_volumes));
+    Ok(found.into_iter().map(|(path, _)| path).collect())
 }

@@ -1,7 +1,9 @@
 //! The claim's side of `coracle compose import` and `export`. It runs in a pod with the built-in image, which mounts the whole claim.
 
 use super::claim::{Claim, is_empty, rename};
+use super::replaced::{self, UNNAMED_VOLUMES};
 use super::{Error, archive, metadata};
+use crate::host::walk::walk;
 use crate::volumes::disk;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -19,6 +21,8 @@ pub const SEND: &str = "export";
 pub const REPLACED: &str = "replaced";
 /// For the client to begin the transfer, and to get its result.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_mins(1);
+/// A volume with more directories is kept like one with files, because their list is in memory.
+const EMPTY_DIRECTORIES_MAX: usize = 1024;
 
 /// Returns some time after the transfer, so that the pod ends even if its client was killed.
 pub(crate) fn wait(root: &Path) -> Result<(), Error> {
@@ -49,18 +53,26 @@ pub(crate) fn receive(
     let staged = claim.stage()?;
     unpack_whole(input, staged.parent().unwrap_or(root), path)?;
     claim.create_parents(path)?;
+
+    // Otherwise each `down` and `up` would leave a directory behind.
+    let is_dir = existing.as_ref().is_some_and(std::fs::Metadata::is_dir);
+    let is_unnamed = is_dir && path.starts_with(UNNAMED_VOLUMES);
+    let empty_tree = is_unnamed.then(|| only_directories(&target)).flatten();
+    let kept = (has_data && empty_tree.is_none()).then(|| replaced::reserve(&claim, path));
+    let kept = kept.transpose()?;
     claim.sync()?;
 
-    let kept = has_data.then(|| unused_name(&claim)).transpose()?;
     let moved = if let Some(kept) = &kept {
         // The old data must never be in the staging directory, which is discarded after a power cut.
         let kept = claim.create_parents(kept)?;
         rename(&staged, &kept, libc::RENAME_NOREPLACE)
             .and_then(|()| rename(&kept, &target, libc::RENAME_EXCHANGE))
     } else {
-        // Both steps fail if data has appeared meanwhile.
-        existing
-            .map_or(Ok(()), |_| std::fs::remove_dir(&target))
+        // All steps fail if data has appeared meanwhile.
+        let below = empty_tree.iter().flatten().rev();
+        below
+            .chain(existing.map(|_| &target))
+            .try_for_each(std::fs::remove_dir)
             .and_then(|()| rename(&staged, &target, libc::RENAME_NOREPLACE))
     };
     moved.map_err(disk("move the files to", path))?;
@@ -92,13 +104,15 @@ pub(super) fn has_data(path: &Path) -> Result<bool, Error> {
     })
 }
 
-fn unused_name(claim: &Claim) -> Result<PathBuf, Error> {
-    let mut number = 1_u64;
-    loop {
-        let path = Path::new(REPLACED).join(number.to_string());
-        if metadata(&claim.locate(&path)?)?.is_none() {
-            return Ok(path);
+/// The directories below `root`, parents first. `None`: it has other files, or may have some.
+fn only_directories(root: &Path) -> Option<Vec<PathBuf>> {
+    let mut directories = Vec::new();
+    for entry in walk(root, |_| true) {
+        let entry = entry.ok()?;
+        if !entry.file_type().ok()?.is_dir() || directories.len() >= EMPTY_DIRECTORIES_MAX {
+            return None;
         }
-        number += 1;
+        directories.push(entry.path());
     }
+    Some(directories)
 }

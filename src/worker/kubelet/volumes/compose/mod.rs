@@ -12,6 +12,7 @@ pub mod down;
 mod image_files;
 pub mod import;
 mod jail;
+pub mod replaced;
 mod seeds;
 pub(super) mod stall;
 #[cfg(test)]

@@ -464,3 +464,66 @@ fn an_export_has_data_or_is_empty() {
     assert!(archive::unpack(export(VOLUME).unwrap().as_slice(), target.path()).unwrap());
     assert_eq!(read(&target, "content/deep/f"), "1");
 }
+
+/// Gives the service new volumes without a name.
+fn renew(root: &TempDir, service: &str) -> Option<PathBuf> {
+    let stream = pack(directory(&[]).path());
+    let path = Path::new("anonymous").join(service);
+    import::receive(root.path(), &path, true, stream.as_slice()).unwrap()
+}
+
+#[test]
+fn nothing_is_kept_of_empty_volumes_without_a_name() {
+    let root = directory(&[("anonymous/db/data/deep/empty-file", "")]);
+    fs::create_dir_all(root.path().join("anonymous/web/cache/deep")).unwrap();
+
+    assert_eq!(renew(&root, "web"), None);
+    assert!(stat(&root, "anonymous/web/cache").is_none() && stat(&root, "replaced").is_none());
+    assert_eq!(renew(&root, "db"), Some("replaced/1".into()));
+}
+
+#[test]
+fn old_volumes_without_a_name_go_only_with_the_claim() {
+    let root = directory(&[("anonymous/web/v/a", "old"), ("volumes/v/a", "named")]);
+    renew(&root, "web");
+    let other_data = |volumes: &[&str]| {
+        let arguments = [&[down::ONLY_BESIDE_DATA], volumes].concat();
+        match down::delete_volumes(root.path(), &arguments).unwrap() {
+            down::Remainder::Data(path) => Some(path),
+            down::Remainder::Copies(_) => None,
+        }
+    };
+
+    assert_eq!(other_data(&down::ALL_VOLUMES), None);
+    assert_eq!(other_data(&["anonymous/web", VOLUME]), None);
+    assert_eq!(read(&root, "volumes/v/a"), "named");
+
+    assert_eq!(
+        other_data(&["anonymous/db", VOLUME]).unwrap(),
+        "replaced/1/v/a"
+    );
+    write(&root, "project/own", "data");
+    assert_eq!(other_data(&down::ALL_VOLUMES).unwrap(), "project/own");
+    assert_eq!(read(&root, "replaced/1/v/a"), "old");
+}
+
+#[test]
+fn a_reused_number_has_the_origin_of_its_new_data() {
+    let root = directory(&[
+        ("anonymous/web/v/a", "1"),
+        ("volumes/v/a", "2"),
+        ("replaced/10/a", "3"),
+    ]);
+    let listed = || {
+        let found = replaced::list(root.path()).unwrap().into_iter();
+        Vec::from_iter(found.map(|entry| (entry.is_unnamed_volume(), entry.path)))
+    };
+    let unknown = (false, "replaced/10".to_owned());
+
+    renew(&root, "web");
+    assert_eq!(listed(), [(true, "replaced/1".to_owned()), unknown.clone()]);
+
+    down::delete_volumes(root.path(), &["replaced/1"]).unwrap();
+    receive(&root, true, &pack(directory(&[]).path())).unwrap();
+    assert_eq!(listed(), [(false, "replaced/1".to_owned()), unknown]);
+}

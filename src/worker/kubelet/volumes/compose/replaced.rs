@@ -1,0 +1,103 @@
+//! The data that imports and new volumes without a name have moved aside, and where it came from.
+
+use super::claim::Claim;
+use super::import::REPLACED;
+use super::{Error, metadata};
+use crate::host::walk::walk;
+use crate::volumes::{disk, if_found};
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::os::unix::fs::{MetadataExt, symlink};
+use std::path::{Path, PathBuf};
+
+/// The helper's step; after it comes the claim's directory. It prints a list of [`Replaced`] as JSON.
+pub const LIST_REPLACED: &str = "list-replaced";
+/// The claim's directory for volumes without a name.
+pub const UNNAMED_VOLUMES: &str = "anonymous";
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Replaced {
+    /// In the claim, such as `replaced/1`.
+    pub path: String,
+    /// Its former path in the claim. Earlier releases did not record that.
+    pub origin: Option<String>,
+    /// On the disk.
+    pub bytes: u64,
+}
+
+impl Replaced {
+    pub fn is_unnamed_volume(&self) -> bool {
+        let origin = self.origin.as_ref();
+        origin.is_some_and(|origin| Path::new(origin).starts_with(UNNAMED_VOLUMES))
+    }
+}
+
+/// A link whose text is the former path of `kept`.
+fn origin_record(kept: &Path) -> PathBuf {
+    Claim::state_file("origins").join(kept.file_name().unwrap_or_default())
+}
+
+/// Returns an unused path for the data at `origin`. The claim must be synced before the data moves there.
+pub(super) fn reserve(claim: &Claim, origin: &Path) -> Result<PathBuf, Error> {
+    let mut number = 1_u64;
+    let kept = loop {
+        let path = Path::new(REPLACED).join(number.to_string());
+        if metadata(&claim.locate(&path)?)?.is_none() {
+            break path;
+        }
+        number += 1;
+    };
+
+    // The record of deleted data with this number may be left.
+    let record = claim.create_parents(&origin_record(&kept))?;
+    if_found(fs::remove_file(&record))
+        .and_then(|_| symlink(origin, &record))
+        .map_err(disk("write", &record))?;
+    Ok(kept)
+}
+
+/// The path in the claim of each entry, in the order of their numbers, with its former path.
+pub(super) fn origins(claim: &Claim) -> Result<Vec<(PathBuf, Option<PathBuf>)>, Error> {
+    let directory = claim.locate(Path::new(REPLACED))?;
+    if !metadata(&directory)?.is_some_and(|found| found.is_dir()) {
+        return Ok(Vec::new());
+    }
+
+    let mut found = Vec::new();
+    for entry in fs::read_dir(&directory).map_err(disk("read", &directory))? {
+        let name = entry.map_err(disk("read", &directory))?.file_name();
+        let path = Path::new(REPLACED).join(name);
+        let record = claim.locate(&origin_record(&path))?;
+        let origin = if_found(fs::read_link(&record)).map_err(disk("read", &record))?;
+        found.push((path, origin));
+    }
+    found.sort_by_key(|(path, _)| (path.as_os_str().len(), path.clone()));
+    Ok(found)
+}
+
+pub(crate) fn list(root: &Path) -> Result<Vec<Replaced>, Error> {
+    let claim = Claim::lock(root)?;
+    let describe = |(path, origin): (PathBuf, Option<PathBuf>)| {
+        Ok(Replaced {
+            bytes: disk_usage(&root.join(&path))?,
+            path: path.display().to_string(),
+            origin: origin.map(|origin| origin.display().to_string()),
+        })
+    };
+    origins(&claim)?.into_iter().map(describe).collect()
+}
+
+fn disk_usage(path: &Path) -> Result<u64, Error> {
+    let top = path.symlink_metadata().map_err(disk("read", path))?;
+    let mut blocks = top.blocks();
+    if top.is_dir() {
+        for entry in walk(path, |_| true) {
+            let found = entry.and_then(|entry| entry.metadata());
+            blocks += found.map_err(disk("read", path))?.blocks();
+        }
+    }
+    Ok(blocks * BLOCK_BYTES)
+}
