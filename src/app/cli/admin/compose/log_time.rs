@@ -53,6 +53,8 @@ impl LogTime {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     #[test]
     fn times_are_read_as_docker_reads_them() {
@@ -79,6 +81,33 @@ mod tests {
         );
         for text in ["yesterday", "1d", "2026-13-01"] {
             assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn each_form_of_a_time_means_that_time(seconds in 0..4_000_000_000_i64, hours in -12..=14_i8) {
+            let time = Timestamp::from_second(seconds).unwrap();
+            let offset = jiff::tz::offset(hours);
+            let forms = [
+                seconds.to_string(),
+                time.to_string(),
+                time.display_with_offset(offset).to_string(),
+                offset.to_datetime(time).to_string(),
+            ];
+            for text in forms {
+                let parsed = LogTime::parse_in(&text, TimeZone::fixed(offset));
+                prop_assert_eq!(parsed, Some(LogTime::At(time)), "{}", text);
+            }
+        }
+
+        #[test]
+        fn any_text_is_refused_or_has_a_digit(text in "[0-9]{0,22}[.eh-]?[0-9TZ:é+-]{0,12}|inf|NaN|.{0,12}") {
+            if LogTime::parse_in(&text, TimeZone::UTC).is_some() {
+                prop_assert!(text.contains(|letter: char| letter.is_ascii_digit()));
+            }
         }
     }
 }

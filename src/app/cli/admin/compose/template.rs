@@ -215,6 +215,10 @@ fn display(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::select;
+    use proptest::test_runner::RngSeed;
     use serde_json::json;
 
     fn render(text: &str) -> Result<String, TemplateError> {
@@ -259,5 +263,64 @@ mod tests {
             render(&"{{if .Name}}".repeat(99)),
             Err(TemplateError::TooDeep)
         );
+    }
+
+    /// Well-formed templates, with what they print.
+    fn any_template() -> impl Strategy<Value = (String, String)> {
+        let text = "[a-cé|\" .-]{0,4}".prop_map(|text| (text.clone(), text));
+        let quoted = "[a-cé| .-]{0,4}".prop_map(|text| (format!("{{{{\"{text}\"}}}}"), text));
+        let field = Just(("{{ .Name | upper }}".to_owned(), "A-1".to_owned()));
+
+        prop_oneof![text, quoted, field].prop_recursive(4, 16, 2, |inner| {
+            (inner.clone(), inner, 0..3).prop_map(|((one, of_one), (other, of_other), form)| {
+                let choice =
+                    |field| ["{{if ", field, "}}", &one, "{{else}}", &other, "{{end}}"].concat();
+                match form {
+                    0 => (choice(".Name"), of_one),
+                    1 => (choice(".Health"), of_other),
+                    _ => (one + &other, of_one + &of_other),
+                }
+            })
+        })
+    }
+
+    const PIECES: &[&str] = &[
+        "{{",
+        "}}",
+        "{{- ",
+        " -}}",
+        "{{if ",
+        "{{range ",
+        "{{else}}",
+        "{{end}}",
+        ".",
+        ".Name",
+        ".Publishers",
+        " ",
+        "|",
+        "\"",
+        "\\",
+        "é",
+        "json",
+        "eq",
+        "1",
+    ];
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn nested_templates_print_their_parts((text, expected) in any_template()) {
+            prop_assert_eq!(render(&text), Ok(expected));
+            prop_assert_eq!(render(&(text + "{{end}}")), Err(TemplateError::Unbalanced));
+        }
+
+        #[test]
+        fn any_text_is_refused_or_prints_the_same_inside_a_condition(pieces in vec(select(PIECES), 0..8)) {
+            let text = pieces.concat();
+            if let Ok(printed) = render(&text) {
+                prop_assert_eq!(render(&["{{if .Name}}", &text, "{{end}}"].concat()), Ok(printed));
+            }
+        }
     }
 }
