@@ -1,6 +1,8 @@
 //! The data of a Compose project: files of the image, files of the project's directory, and imports.
 
-use crate::common::{CommandResult, TestNode, busybox, eventually};
+use crate::common::background::Background;
+use crate::common::{CommandResult, TestNode, busybox, eventually, wait_for_output};
+use crate::compose_selection::Project;
 use crate::volumes::{apply, wait_inside};
 use crate::{namespace, shared};
 use serde_json::{Value, json};
@@ -12,6 +14,8 @@ tests![
     a_claim_gets_the_files_of_image_and_project,
     an_import_keeps_owners_and_overwrites_nothing,
     down_with_volumes_keeps_the_data_of_binds,
+    old_volumes_without_a_name_are_pruned_or_go_with_the_claim,
+    a_killed_cp_loses_no_files,
     up_stops_if_it_cannot_see_where_the_data_is,
     mounts_are_those_of_docker_or_refused,
 ];
@@ -162,19 +166,81 @@ fn down_with_volumes_keeps_the_data_of_binds() {
     assert_eq!(up_and_run(script), "2\n");
     by_name("down -v -t 1").must_say("./data/new");
 
-    // A renewed volume without a name keeps its old files in the claim.
-    up_and_run("touch /unnamed/old");
-    compose(&node, &file, &["up", "--no-start", "-V", "-t", "1"]).must();
-    let old = directory.path().join("old");
-    compose(
-        &node,
-        &file,
-        &["export", "replaced/1", &old.to_string_lossy()],
-    )
-    .must();
-    assert!(old.join("unnamed/old").exists());
-
     by_name("down -v --binds").must_say("Deleted claim");
+}
+
+fn old_volumes_without_a_name_are_pruned_or_go_with_the_claim() {
+    let project = Project::new("compose-prune", &[("app", "volumes: [new:/new, /unnamed]")]);
+    let renews = |line: &str| {
+        let messages = project.run(line).must().stderr;
+        messages.contains("as replaced/1;") && messages.contains("coracle compose prune")
+    };
+    project.run("up -d").must();
+    project.run("exec app touch /new/a /unnamed/old").must();
+
+    assert!(renews("up --no-start -V"));
+    let old = tempfile::tempdir().expect("temporary directory");
+    let export = format!("export replaced/1 {}/old", old.path().display());
+    project.run(&export).must();
+    assert!(old.path().join("old/unnamed/old").exists());
+
+    // An empty volume leaves nothing, and pruning needs no stop.
+    project.run("up -d").must();
+    project.run("up -d -V --force-recreate").must();
+    let asked = project.run("prune").must_fail_with("Confirm with --force");
+    assert_eq!(asked.stdout.matches("anonymous/app").count(), 1);
+    project.run("prune --force").must();
+
+    // The number is free again.
+    project.run("exec app touch /unnamed/old").must();
+    project.run("down").must();
+    assert!(renews("up -d"));
+    project.run("exec app ls /new/a").must();
+    project.run("down -v").must_say("Deleted claim");
+}
+
+fn a_killed_cp_loses_no_files() {
+    // It is a file outside volumes, and keeps a copy going until the test kills it.
+    const TAR: &str =
+        "#!/bin/sh\ncase \"$*\" in *endless*) sleep 3600;; esac\nexec busybox tar \"$@\"\n";
+    let (node, space) = (shared(), "compose-cp");
+    let project = Project::new(space, &[("app", "")]);
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let tar = directory.path().join("tar");
+    fs::write(&tar, TAR).expect("file");
+    fs::set_permissions(&tar, fs::Permissions::from_mode(0o755)).expect("mode");
+
+    let running = |verb: &str| {
+        let selectors = [
+            "-lcoracle.dev/compose-copies-for",
+            "--field-selector=status.phase=Running",
+        ];
+        node.kubectl(&[&["-n", space, verb, "pods"], selectors.as_slice()].concat())
+    };
+    let kill_a_copy = || {
+        let line = format!("cp app:/endless {}/copy", directory.path().display());
+        let _copy = Background::start(&mut project.command(&node, &line));
+        wait_for_output(|| running("get"), &["Running"]);
+    };
+    let start_with_files = || {
+        project.run("start").must();
+        project.run("exec app cat /bin/tar").must_say("endless");
+    };
+
+    project.run("create").must();
+    project
+        .run(&format!("cp {} app:/bin/tar", tar.display()))
+        .must();
+    kill_a_copy();
+    running("delete").must();
+    kill_a_copy();
+    start_with_files();
+
+    project.run("stop").must();
+    kill_a_copy();
+    running("delete").must();
+    start_with_files();
+    project.remove();
 }
 
 fn an_import_keeps_owners_and_overwrites_nothing() {

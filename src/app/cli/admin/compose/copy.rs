@@ -95,7 +95,7 @@ struct Transfer<'a> {
 
 impl Transfer<'_> {
     async fn through_own_pod(&self, container: &workload::Container) -> Result<(), anyhow::Error> {
-        let pod = CopyPod::create(self.deployed, container, &self.remote).await?;
+        let mut pod = CopyPod::create(self.deployed, container, &self.remote).await?;
         let copying = async { self.through(&pod.await_start(self.deployed).await?).await };
         let copied = until_interrupted(copying).await;
         copied.and(pod.end(self.deployed).await)

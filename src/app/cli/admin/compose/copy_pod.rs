@@ -2,6 +2,7 @@
 //!
 //! It has the container's image and mounts. A node hands a stopped pod's own files to the next pod with the same owner. So this
 //! pod gets the service's ReplicaSet as its owner, takes those files, and keeps them after its own stop for the service's next start.
+//! If the command is killed, the node gives them back when the service starts or this pod is deleted.
 
 use super::deployed::{Deployed, annotation, label, name_of};
 use super::node_images::declared_volumes;
@@ -52,6 +53,8 @@ pub struct CopyPod {
     stop: Option<Stop>,
     /// Earlier pods of this kind, whose files it takes.
     predecessors: Vec<Value>,
+    /// It has taken them.
+    has_started: bool,
 }
 
 impl CopyPod {
@@ -68,6 +71,7 @@ impl CopyPod {
             name,
             stop: None,
             predecessors: Vec::new(),
+            has_started: false,
         };
 
         let has_replicas = annotation(&workload.deployment, STOPPED_REPLICAS)
@@ -113,14 +117,11 @@ impl CopyPod {
         Ok(copy_pod)
     }
 
-    pub async fn await_start(&self, deployed: &Deployed) -> Result<Container, anyhow::Error> {
+    pub async fn await_start(&mut self, deployed: &Deployed) -> Result<Container, anyhow::Error> {
         let started = wait::until_one_off_starts(deployed, &self.name).await;
         let container =
             started.context("cannot start the pod for the copy, whose image must have `tar`")?;
-
-        for pod in &self.predecessors {
-            deployed.objects().discard(POD, name_of(pod)).await?;
-        }
+        self.has_started = true;
         Ok(container)
     }
 
@@ -148,6 +149,11 @@ impl CopyPod {
                 self.name
             );
             tokio::time::sleep(POLL).await;
+        }
+
+        // Not earlier, because the files return to one of them if this pod is deleted.
+        for pod in self.predecessors.iter().filter(|_| self.has_started) {
+            objects.discard(POD, name_of(pod)).await?;
         }
         Ok(())
     }

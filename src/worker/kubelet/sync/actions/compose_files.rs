@@ -2,6 +2,7 @@
 //!
 //! A container that a power cut has ended loses its files, because they may be torn.
 
+use super::compose_copy::is_copy_pod;
 use crate::spec::build::DraftMount;
 use crate::sync::worker::Worker;
 use coracle_host::if_found;
@@ -23,7 +24,18 @@ fn owner(pod: &Pod) -> Option<&str> {
     Some(&owners.first()?.uid)
 }
 
+/// Such pods have the same template.
+pub(super) fn has_same_owner(one: &Pod, other: &Pod) -> bool {
+    one.metadata.namespace == other.metadata.namespace
+        && owner(one).is_some()
+        && owner(one) == owner(other)
+}
+
 impl Worker {
+    pub(super) fn kept_directory(&self, pod_uid: &str) -> PathBuf {
+        self.ctx.dirs.pod(pod_uid).join("kept")
+    }
+
     /// The files fit only the image that they were written over.
     fn kept_files(&self, pod_uid: &str, container: &str) -> Option<PathBuf> {
         let record = self
@@ -32,10 +44,7 @@ impl Worker {
             .filter(|record| record.service.is_some())?;
         let (_, digest) = record.image_id.rsplit_once(':')?;
         Some(
-            self.ctx
-                .dirs
-                .pod(pod_uid)
-                .join("kept")
+            self.kept_directory(pod_uid)
                 .join(format!("{container}-{digest}")),
         )
     }
@@ -54,14 +63,17 @@ impl Worker {
         }
     }
 
-    /// For a pod that a person, the host's shutdown or a restart has stopped.
+    /// For a pod that a person, the host's shutdown or a restart has stopped. A copy pod always keeps them.
     pub(super) fn keep_files_of_stopped_pod(&self) {
         let runs_again = Stop::of(&self.pod.metadata).is_some()
             || self.state.shutdown_deadline_ms.is_some()
             || self.state.restart_deadline_ms.is_some();
-        if !runs_again || self.state.termination.is_some() {
-            return;
+        if runs_again && self.state.termination.is_none() || is_copy_pod(&self.pod) {
+            self.keep_files_of_ended_runs();
         }
+    }
+
+    pub(super) fn keep_files_of_ended_runs(&self) {
         for (name, record) in &self.state.containers {
             if let Some(ended) = record.ended() {
                 self.keep_files(name, ended.attempt);
@@ -87,7 +99,7 @@ impl Worker {
 
     /// Replaces the empty writable layer of a new run by the kept files.
     pub(super) fn take_kept_files(&self, container: &str, upper: &Path) -> io::Result<()> {
-        let stopped = self.stopped_predecessors();
+        let stopped = [self.abandoned_copy_pods(), self.stopped_predecessors()].concat();
         let stopped = stopped.iter().filter_map(|pod| pod.metadata.uid.as_deref());
         for uid in [self.uid.as_str()].into_iter().chain(stopped) {
             if let Some(kept) = self.kept_files(uid, container)
@@ -157,9 +169,7 @@ impl Worker {
         pods.retain(|pod| {
             Stop::of(&pod.metadata).is_some()
                 && pod.metadata.deletion_timestamp.is_none()
-                && pod.metadata.namespace == self.pod.metadata.namespace
-                && owner(pod).is_some()
-                && owner(pod) == owner(&self.pod)
+                && has_same_owner(pod, &self.pod)
         });
         pods.sort_by_key(|pod| std::cmp::Reverse(Stop::of(&pod.metadata).map(|stop| stop.number)));
         pods

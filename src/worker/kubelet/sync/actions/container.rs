@@ -35,7 +35,10 @@ impl Worker {
         };
         let about = Some((init, name));
         let now_ms = now_ms();
-        if self.awaits_dependencies(name) || !self.is_admitted_by_backups(name, attempt) {
+        if self.awaits_dependencies(name)
+            || self.awaits_copy_pod(name)
+            || !self.is_admitted_by_backups(name, attempt)
+        {
             return;
         }
         let Some(image) = self.intact_image(name, attempt).await else {

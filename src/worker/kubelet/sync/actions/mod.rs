@@ -2,6 +2,7 @@
 
 mod compose;
 mod compose_claim;
+mod compose_copy;
 mod compose_files;
 mod compose_pause;
 mod compose_start;

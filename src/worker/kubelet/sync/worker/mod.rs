@@ -254,6 +254,7 @@ impl Worker {
                 let message = verdict.message.clone();
                 self.event(None, Kind::Normal, "DeadlineExceeded", message);
             }
+            Box::pin(self.follow_copy_pod()).await;
             if let Some(until) = self.pause_until_ms {
                 if until > now_ms {
                     wake_ms = Some(until);
