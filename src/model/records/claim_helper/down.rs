@@ -1,5 +1,6 @@
 //! The step that deletes a Compose project's volumes.
 
+use super::replaced::UNNAMED_VOLUMES;
 use serde::{Deserialize, Serialize};
 
 /// The helper's step; after it come the claim's directory and the volumes' paths in it. It prints a [`Remainder`] as JSON.
@@ -7,7 +8,7 @@ pub const DELETE_VOLUMES: &str = "delete-volumes";
 /// Before the paths: the volumes stay unless the claim has other data. Then the claim can be deleted whole, and brought back.
 pub const ONLY_BESIDE_DATA: &str = "--only-beside-data";
 /// The claim's directories for volumes with and without a name.
-pub const ALL_VOLUMES: [&str; 2] = ["volumes", "anonymous"];
+pub const ALL_VOLUMES: [&str; 2] = ["volumes", UNNAMED_VOLUMES];
 
 /// What the claim has besides those volumes, as paths in the claim.
 #[derive(Debug, Serialize, Deserialize)]

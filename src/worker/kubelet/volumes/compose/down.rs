@@ -1,12 +1,14 @@
 //! The part of `coracle compose down --volumes` that runs in a pod, like [`super::import`].
 
 use super::claim::{Claim, STATE};
+use super::replaced;
 use super::{Error, seeds};
 use crate::volumes::{disk, if_found};
-use coracle_host::deep_walk::walk;
 use coracle_records::claim_helper::down::{ONLY_BESIDE_DATA, Remainder};
+use coracle_records::claim_helper::replaced::UNNAMED_VOLUMES;
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(crate) fn delete_volumes(root: &Path, paths: &[&str]) -> Result<Remainder, Error> {
     let claim = Claim::lock(root)?;
@@ -31,15 +33,16 @@ pub(crate) fn delete_volumes(root: &Path, paths: &[&str]) -> Result<Remainder, E
     claim.sync()?;
     claim.discard_staged()?;
 
-    remainder(&claim, root, &[])
+    remainder(&claim, root, paths)
 }
 
 fn remainder(claim: &Claim, root: &Path, volumes: &[&str]) -> Result<Remainder, Error> {
     let records = seeds::Records::load(claim)?;
-    let is_other = |path: &Path| {
-        let mut skipped = volumes.iter().chain([&STATE]);
-        skipped.all(|skipped| path != root.join(skipped))
-    };
+    let mut skipped = predecessors(claim, volumes)?;
+    skipped.extend(volumes.iter().chain([&STATE]).map(PathBuf::from));
+    let skipped: BTreeSet<PathBuf> = skipped.iter().map(|path| root.join(path)).collect();
+    let is_other = |path: &Path| !skipped.contains(path);
+
     let mut copies = Vec::new();
     for entry in walk(root, |entry| is_other(&entry.path())) {
         let entry = entry.map_err(disk("read", root))?;
@@ -57,4 +60,15 @@ fn remainder(claim: &Claim, root: &Path, volumes: &[&str]) -> Result<Remainder, 
         copies.push(name);
     }
     Ok(Remainder::Copies(copies))
+}
+
+/// The old volumes without a name that `volumes` have replaced. They are no other data, so they go with the claim.
+/// If that stays, so do they, as under Docker.
+fn predecessors(claim: &Claim, volumes: &[&str]) -> Result<Vec<PathBuf>, Error> {
+    let is_among_volumes = |origin: &Path| {
+        origin.starts_with(UNNAMED_VOLUMES) && volumes.iter().any(|path| origin.starts_with(path))
+    };
+    let mut found = replaced::origins(claim)?;
+    found.retain(|(_, origin)| origin.as_deref().is_some_and(is_among_volumes));
+    Ok(found.into_iter().map(|(path, _)| path).collect())
 }
