@@ -11,6 +11,7 @@ Installs or upgrades Coracle, prepares the host, and starts the node. It is safe
   --from URL|DIRECTORY   where SHA256SUMS and the packages are; default: beside this script, or its release
   --join SERVER          join this cluster instead of creating one
   --token TOKEN          from `sudo coracle token create` on that server; default: $CORACLE_TOKEN
+  --inspect              only print the package for this host and the data directory
   --no-start             neither enable nor start the service
   --unattended           start even if `coracle doctor` fails, and do not wait for the node;
                          with --config, write an error to coracle-status.txt beside that file
@@ -25,10 +26,12 @@ WORK=/var/cache/coracle-install
 # Exists from the first change to the last, so that a later run finishes an interrupted one.
 UNFINISHED=$WORK.unfinished
 START_SECONDS=${CORACLE_START_SECONDS:-120}
+# A caller that does the reboot itself names a file, which is created if the host needs one.
+REBOOT_FILE=${CORACLE_REBOOT_FILE:-}
 PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin
 
 from='' flags='' token=${CORACLE_TOKEN:-}
-start=yes unattended=no
+inspect=no start=yes unattended=no
 stage=checking reason='' needs_reboot=no has_new_options=no
 
 say() { printf 'install: %s\n' "$*"; }
@@ -52,6 +55,7 @@ parse_arguments() {
       --from=*) from=${1#*=} ;;
       --token) token=$2; shift ;;
       --token=*) token=${1#*=} ;;
+      --inspect) inspect=yes ;;
       --no-start) start=no ;;
       --unattended) unattended=yes ;;
       '' | *[[:space:]\"\'\\\$\`]*) fail "the service cannot pass on '$1'; put that option into a file for --config" ;;
@@ -97,8 +101,15 @@ inspect_host() {
   fi
 
   options=$(setting CORACLE_OPTIONS)
-  config=$(value_of --config "$options $flags")
-  data_dir=$(value_of --data-dir "$options $flags")
+  # A flag for another data directory must not hide the node that the host has.
+  find_data_dir "$options"
+  has_node || find_data_dir "${flags:-$options}"
+}
+
+# find_data_dir FLAGS: sets `config` and `data_dir`.
+find_data_dir() {
+  config=$(value_of --config "$1")
+  data_dir=$(value_of --data-dir "$1")
   if [ -z "$data_dir" ] && [ -f "$config" ]; then
     data_dir=$(sed -n "s/^data-dir *= *[\"']\([^\"']*\).*/\1/p" "$config")
   fi
@@ -124,8 +135,8 @@ fetch() {
 # listed PATTERN: prints the checksum and name of the newest such file.
 listed() { tr -d '\r*' < $WORK/SHA256SUMS | grep -E "^[0-9a-f]{64} +$1\$" | sort -V -k 2 | tail -n 1; }
 
-# Sets `package`.
-download() {
+# Sets `package`, and `entry` to its line in SHA256SUMS.
+choose_package() {
   fetch SHA256SUMS
   if [ -n "$debian" ]; then
     entry=$(listed "coracle_[^/ ]*_$debian\.deb")
@@ -134,8 +145,10 @@ download() {
     entry=$(listed "coracle-[^/ ]*-$arch\.tar\.gz")
   fi
   [ -n "$entry" ] || fail "SHA256SUMS in $from lists no package for this system, which needs $arch"
-
   package=${entry##* }
+}
+
+download() {
   say "getting $package"
   fetch "$package"
   [ "$(sha256sum < "$WORK/$package")" = "${entry%% *}  -" ] || fail "$package is incomplete or damaged: its checksum is wrong"
@@ -238,7 +251,7 @@ prepare_host() {
   sed '/^ok /d; /^FAIL.*: reboot$/d' $WORK/doctor
 
   if grep -q '^FAIL.*: reboot$' $WORK/doctor; then
-    needs_reboot=yes
+    if [ -n "$REBOOT_FILE" ]; then touch "$REBOOT_FILE"; else needs_reboot=yes; fi
     touch /run/reboot-required
     [ "$(grep -c '^FAIL' $WORK/doctor)" != 1 ] || is_well=yes
   fi
@@ -334,6 +347,8 @@ main() {
   stage=downloading
   rm -rf $WORK
   mkdir -p $WORK
+  choose_package
+  [ $inspect = no ] || { printf 'package=%s\ndata-dir=%s\n' "$package" "$data_dir"; return; }
   download
   try_binary
   check_flags

@@ -37,6 +37,9 @@ test_second_run() {
   unchanged succeeds --from dist
   ! grep restart systemctl.log || fail "the node was restarted"
   refuses "has a node already" --join 192.0.2.2 --token K2
+  refuses "has a node already" --data-dir /var/lib/other
+  unchanged succeeds --inspect --data-dir /var/lib/other
+  says data-dir=/var/lib/coracle
 
   publish 1.10.0
   succeeds
@@ -135,6 +138,8 @@ test_doctor() {
   program on-doctor 'echo "FAIL  cgroups: no memory - enabled: reboot"; exit 1'
   succeeds
   says "sudo reboot"
+  CORACLE_REBOOT_FILE=$LAB/reboot succeeds
+  [ -e reboot ]
 }
 
 test_refused_join() {
