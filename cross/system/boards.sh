@@ -5,6 +5,7 @@
 . tests/applications/cluster.sh
 
 CARD_GIB=8
+PASSWORD=only-for-this-test
 WAIT_SECONDS=${SYSTEM_WAIT_SECONDS:-1200}
 # Options for the emulator, which a script may set before it powers a board on.
 more_hardware=()
@@ -50,16 +51,28 @@ make_downloads() {
   cross/downloads.sh "$work/dist" > /dev/null
 }
 
-# configure_ssh NAME BOARD USER: `ssh NAME` and `scp` then use the key $work/key, and none of this machine's settings.
+# configure_ssh NAME BOARD USER [SETTING…]: `ssh NAME` and `scp` then use the key $work/key, and none of this machine's settings.
 configure_ssh() {
-  [ -e "$work/key" ] || ssh-keygen -q -t ed25519 -N '' -C laptop -f "$work/key"
-  export SSH_SETTINGS=$work/ssh_config
-  printf '%s\n' "Host $1" "HostName $(address "$2")" "User $3" "IdentityFile $work/key" 'IdentityAgent none' 'BatchMode yes' \
-    "UserKnownHostsFile $work/known_hosts" 'StrictHostKeyChecking accept-new' 'KexAlgorithms curve25519-sha256' 'LogLevel error' >> "$SSH_SETTINGS"
+  [ -e "$work/key" ] || prepare_ssh
+  printf '%s\n' "Host $1" "${@:4}" "HostName $(address "$2")" "User $3" "IdentityFile $work/key" 'IdentityAgent none' 'BatchMode yes' \
+    "UserKnownHostsFile $work/known_hosts" 'StrictHostKeyChecking accept-new' 'KexAlgorithms curve25519-sha256' 'LogLevel error' >> "$work/ssh_config"
 }
-ssh() { command ssh -F "$SSH_SETTINGS" "$@"; }
-scp() { command scp -F "$SSH_SETTINGS" "$@"; }
-export -f ssh scp
+prepare_ssh() {
+  local program
+  ssh-keygen -q -t ed25519 -N '' -C laptop -f "$work/key"
+  for program in ssh scp; do
+    printf '#!/bin/sh\nexec %s -F %s "$@"\n' "$(type -P $program)" "$work/ssh_config" | install -D /dev/stdin "$work/bin/$program"
+  done
+  PATH=$work/bin:$PATH
+}
+
+# Later commands find `coracle`, and a home directory without a kubeconfig.
+become_laptop() {
+  mkdir -p "$work"/{bin,home}
+  ln -s "$coracle" "$work/bin/coracle"
+  export HOME=$work/home no_proxy='*' NO_PROXY='*'
+  unset KUBECONFIG
+}
 
 # start_dhcp FIRST: board N gets the address FIRST + N.
 start_dhcp() {
@@ -81,6 +94,18 @@ write_card() {
 # copy_to_card BOARD FILE…, and read_card BOARD NAME: on the boot partition, as any computer can.
 copy_to_card() { mcopy -o -i "$work/$1.img@@1M" "${@:2}" ::; }
 read_card() { mtype -i "$work/$1.img@@1M" "::$2"; }
+
+# write_card_with_login BOARD [SUDO_RULE]: as from Raspberry Pi Imager, with SSH for the user pi, by $work/key or $PASSWORD.
+write_card_with_login() {
+  cat > "$work/user-data" << END
+#cloud-config
+users: [{name: pi, sudo: ${2:-null}, lock_passwd: false, plain_text_passwd: $PASSWORD, ssh_authorized_keys: ["$(cat "$work/key.pub")"]}]
+runcmd: [usermod --shell /bin/bash pi]
+END
+  touch "$work/ssh"
+  write_card "$1"
+  copy_to_card "$1" "$work"/{user-data,ssh}
+}
 
 # Like a Raspberry Pi, a board reads cmdline.txt at each boot, and has no memory cgroup unless that file enables it.
 kernel_options() {

@@ -18,19 +18,7 @@ grep -q $REPORT README.md || failed "the README does not name the report"
 
 start_dhcp 10
 configure_ssh "${command##*@}" 1 pi
-# The suite is no shell script, and so does not see the function `ssh`.
-install -D /dev/stdin "$work/bin/ssh" <<< "#!/bin/sh
-exec $(type -P ssh) -F '$SSH_SETTINGS' \"\$@\""
-PATH=$work/bin:$PATH
-
-cat > "$work/user-data" << END
-#cloud-config
-users: [{name: pi, sudo: "ALL=(ALL) NOPASSWD:ALL", ssh_authorized_keys: ["$(cat "$work/key.pub")"]}]
-runcmd: [usermod --shell /bin/bash pi]
-END
-touch "$work/ssh"
-write_card 1
-copy_to_card 1 "$work"/{user-data,ssh}
+write_card_with_login 1 '"ALL=(ALL) NOPASSWD:ALL"'
 power_on 1
 await "the board does not boot" has_booted 1
 await "there is no login" ssh -n "${command##* }" true

@@ -3,7 +3,7 @@
 #
 #   cross/system/readme.sh [BINARY]     default: dist/coracle-x86_64
 #
-# The commands come from README.md and docs/start/install.md. Only the build and the web server's address are replaced.
+# The commands come from README.md and docs/start/install.md. Only the builds are replaced.
 # Needs what test.sh needs, kubectl and ssh.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -15,9 +15,7 @@ if [ -z "${SYSTEM_ISOLATED:-}" ]; then
 fi
 . cross/system/boards.sh
 
-PASSWORD=only-for-this-test
 terminal=$PWD/cross/system/terminal.py
-export no_proxy='*' NO_PROXY='*'
 
 # shell_block FILE HEADING NUMBER: prints that block of the section, and fails if there is none.
 shell_block() {
@@ -29,49 +27,33 @@ shell_block() {
 readme_block() { shell_block README.md 'Install on a Raspberry Pi' "$1"; }
 
 on_laptop() { (cd "$work" && "$terminal" $PASSWORD bash -ec "$1") < /dev/null | tee "$work/screen" || failed "$1"; }
-in_ssh_session() {
-  local script="set -eo pipefail; $1"
-  on_laptop "ssh -t pi ${script@Q}"
-}
-
 serves_page() { curl -sS --fail --max-time 20 "http://$(address 1)/" | grep 'Hello from hello-'; }
 node_process() { on 1 'systemctl show --value --property MainPID coracle'; }
 
-serve=$(readme_block 1 | grep http.server) || failed "the README starts no web server"
-install=$(readme_block 2 | sed -E "s|http://[0-9.]+|http://$NET.254|") || failed "the README has no second step"
+readme_block 1 | grep -q './dev package' || failed "the README builds no package"
+install=$(readme_block 2) || failed "the README has no second step"
 deploy=$(readme_block 3) || failed "the README has no third step"
 ! readme_block 4 || failed "the README has a step that this test does not follow"
 connect=$(shell_block docs/start/install.md 'Connect with kubectl' 1) || failed "the manual does not connect kubectl"
 
 make_downloads
-(cd "$work" && exec bash -c "exec $serve") &
 start_dhcp 10
-configure_ssh pi 1 pi
+configure_ssh raspberrypi.local 1 pi
+become_laptop
 
-# A user sets the login in Raspberry Pi Imager.
-cat > "$work/user-data" << END
-#cloud-config
-users: [{name: pi, lock_passwd: false, plain_text_passwd: $PASSWORD, ssh_authorized_keys: ["$(cat "$work/key.pub")"]}]
-runcmd: [usermod --shell /bin/bash pi]
-END
-touch "$work/ssh"
-write_card 1
-copy_to_card 1 "$work"/{user-data,ssh}
+write_card_with_login 1
 power_on 1
 await "the board does not boot" has_booted 1
-await "there is no login" ssh -n pi true
+await "there is no login" ssh -n raspberrypi.local true
 must 1 'hostname | grep -x raspberrypi; grep zram /proc/swaps; grep -vw memory /sys/fs/cgroup/cgroup.controllers'
 passed "the board has the stock name, zram and no memory cgroup"
 
-in_ssh_session "$install"
+on_laptop "$install"
 grep -q 'password for pi' "$work/screen" || failed "sudo has not asked for the password"
-grep -q 'sudo reboot' "$work/screen" || failed "the installer does not ask for a reboot"
-reboot_board 1
 must 1 'grep -w memory /sys/fs/cgroup/cgroup.controllers'
-await "the node does not start at the boot" on 1 'coracle get nodes | grep -w Ready'
-passed "one command and a reboot give a node"
+passed "one command gives a node"
 
-in_ssh_session "$deploy"
+on_laptop "$deploy"
 await "the page is not served" serves_page
 passed "the board's address serves the page"
 
@@ -80,7 +62,7 @@ grep -q '^raspberrypi.* Ready ' "$work/screen" || failed "kubectl does not list 
 passed "kubectl is connected"
 
 before=$(node_process)
-in_ssh_session "$install"
+on_laptop "$install"
 [ "$(node_process)" = "$before" ] || failed "the second installation has restarted the node"
 serves_page || failed "the second installation has stopped the page"
 await "the cluster has a problem" on 1 'coracle status'

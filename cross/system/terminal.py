@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs a command in a terminal, and types the password whenever sudo asks for it.
+"""Runs a command in a terminal, and types the password whenever sudo or ssh asks for it. It accepts a new host key.
 
 cross/system/terminal.py PASSWORD COMMAND…
 """
@@ -9,7 +9,8 @@ import pty
 import re
 import sys
 
-PROMPT = re.compile(rb"\[sudo\] password for \S+: $")
+PROMPT = re.compile(rb"(\[sudo\] password for \S+|'s password): $")
+HOST_KEY_QUESTION = re.compile(rb"continue connecting \(yes/no.*\)\? $")
 
 
 def main() -> None:
@@ -22,6 +23,9 @@ def main() -> None:
         last_line = (last_line + output).rpartition(b"\n")[2]
         if PROMPT.search(last_line):
             os.write(terminal, f"{password}\n".encode())
+            last_line = b""
+        elif HOST_KEY_QUESTION.search(last_line):
+            os.write(terminal, b"yes\n")
             last_line = b""
         return output
 

@@ -52,7 +52,7 @@ const EXAMPLES: [&str; 36] = [
     "coracle kubeconfig --ssh pi@192.168.1.10 --save pi.yaml",
     "sudo coracle move-data /mnt/ssd/coracle --check",
     "coracle net ping web db",
-    "coracle node promote pi2",
+    "coracle node add pi@raspberrypi.local --from dist",
     "coracle operation ls",
     "coracle profile detect",
     "sudo coracle ps --all",

@@ -162,7 +162,7 @@ enum Verb {
     Image(image::ImageArgs),
     /// Print the administrator's kubeconfig of this node, or of a server that you reach with ssh.
     Kubeconfig(kubeconfig::KubeconfigArgs),
-    /// List, reboot and remove nodes, reach their hosts, and change which servers vote.
+    /// Add, list, reboot and remove nodes, reach their hosts, and change which servers vote.
     Node(node::NodeArgs),
     /// Back up the whole cluster now. With --repository, also from now on: all claims, its objects and its imported images.
     Backup(Box<backup::BackupArgs>),

@@ -1,5 +1,6 @@
 //! `coracle node`: manages the nodes of the cluster.
 
+mod add;
 mod host;
 mod list;
 mod maintenance;
@@ -25,6 +26,9 @@ pub struct NodeArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum NodeVerb {
+    /// Install Coracle on a board over SSH, reboot it if needed, and wait until its node is ready. It joins the kubeconfig's
+    /// cluster. Without a kubeconfig it starts a cluster, whose kubeconfig is saved.
+    Add(Box<add::AddArgs>),
     /// List the nodes, with voters and the leader.
     #[command(visible_alias = "list")]
     Ls(list::ListArgs),
@@ -71,28 +75,37 @@ struct NodeNameArgs {
 }
 
 pub async fn run(args: NodeArgs, client: ClientArgs) -> Outcome {
-    let session = client.connect()?;
+    // `add` may have no cluster yet.
+    let session = || client.connect();
     match args.verb {
-        NodeVerb::Ls(args) => list::run(args, &session).await,
+        NodeVerb::Add(args) => Box::pin(add::run(*args, client.clone())).await,
+        NodeVerb::Ls(args) => list::run(args, &session()?).await,
         NodeVerb::Promote(named) => {
-            change(&session, &named.node, Method::POST, "/promote", "promoted").await
+            change(
+                &session()?,
+                &named.node,
+                Method::POST,
+                "/promote",
+                "promoted",
+            )
+            .await
         }
         NodeVerb::Demote(named) => {
-            change(&session, &named.node, Method::POST, "/demote", "demoted").await
+            change(&session()?, &named.node, Method::POST, "/demote", "demoted").await
         }
-        NodeVerb::Remove(args) => remove::run(args, &session).await,
-        NodeVerb::Maintenance(args) => maintenance::maintain(args, &session).await,
-        NodeVerb::Reboot(args) => maintenance::reboot(args, &session).await,
+        NodeVerb::Remove(args) => remove::run(args, &session()?).await,
+        NodeVerb::Maintenance(args) => maintenance::maintain(args, &session()?).await,
+        NodeVerb::Reboot(args) => maintenance::reboot(args, &session()?).await,
         NodeVerb::Logs(args) => {
             host::run(
-                &session,
+                &session()?,
                 &args.host.node,
                 &HostStep::Log { lines: args.tail },
             )
             .await
         }
-        NodeVerb::Doctor(args) => host::run(&session, &args.node, &HostStep::Doctor).await,
-        NodeVerb::Report(args) => host::run(&session, &args.node, &HostStep::Report).await,
+        NodeVerb::Doctor(args) => host::run(&session()?, &args.node, &HostStep::Doctor).await,
+        NodeVerb::Report(args) => host::run(&session()?, &args.node, &HostStep::Report).await,
     }
 }
 

@@ -4,7 +4,7 @@ use super::tokens;
 use anyhow::Context;
 use coracle_client::{Client, DeleteParams};
 use coracle_kubectl::Outcome;
-use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_mesh::identity::{certificates, fingerprint};
 use coracle_mesh::join::Token;
 use coracle_node::membership::cluster_seed::ClusterSeed;
@@ -76,16 +76,36 @@ impl CreateArgs {
 }
 
 pub async fn run(args: CreateArgs, client: ClientArgs) -> Outcome {
-    let now = Timestamp::now();
     if let Some(path) = &args.seed {
         let mut seed = ClusterSeed::read_or_generate(path)?;
-        let (token, stored) = args.generate(seed.certificate.as_bytes(), now)?;
+        let (token, stored) = args.generate(seed.certificate.as_bytes(), Timestamp::now())?;
         seed.add_token(&stored);
         seed.write(path)?;
         println!("{token}");
         return Ok(ExitCode::SUCCESS);
     }
-    let session = client.connect()?;
+    println!("{}", create(&client.connect()?, &args).await?);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A token that admits one node, within an hour.
+pub async fn create_for_one_node(
+    session: &Session,
+    role: &str,
+    description: String,
+) -> Result<String, anyhow::Error> {
+    let args = CreateArgs {
+        ttl: SignedDuration::from_hours(1),
+        uses: Some(1),
+        role: role.to_owned(),
+        description,
+        seed: None,
+    };
+    Ok(create(session, &args).await?.to_string())
+}
+
+async fn create(session: &Session, args: &CreateArgs) -> Result<Token, anyhow::Error> {
+    let now = Timestamp::now();
     let authority = session.certificate_authority.as_deref().context(
         "the kubeconfig has no certificate authority, which a token needs; use the kubeconfig from `coracle kubeconfig` on a server",
     )?;
@@ -102,9 +122,8 @@ pub async fn run(args: CreateArgs, client: ClientArgs) -> Outcome {
         .client
         .create(Some(NAMESPACE), &stored.write(None))
         .await?;
-    println!("{token}");
     delete_expired(&session.client, now.min(of_servers)).await;
-    Ok(ExitCode::SUCCESS)
+    Ok(token)
 }
 
 /// The time by which servers judge tokens. `None`: the user may not ask.
@@ -129,7 +148,7 @@ fn authority_fingerprint(pem: &[u8]) -> Result<[u8; 32], anyhow::Error> {
 
 /// Deletes expired tokens.
 async fn delete_expired(client: &Client, now: Timestamp) {
-    // The new token is already printed, so errors are ignored; the next call tries again.
+    // The new token exists already, so errors are ignored; the next call tries again.
     let tokens = tokens(client).await.unwrap_or_default();
     for old in tokens.iter().filter(|token| token.is_expired(now)) {
         let name = JoinToken::secret_name(&old.id);

@@ -4,7 +4,9 @@ mod create;
 mod list;
 mod revoke;
 
+pub(super) use create::create_for_one_node;
 pub(super) use list::expiry;
+pub(super) use revoke::revoke;
 
 use coracle_client::{Client, ClientError, ListParams};
 use coracle_kubectl::Outcome;

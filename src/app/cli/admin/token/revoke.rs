@@ -1,6 +1,6 @@
 //! `coracle token revoke`.
 
-use coracle_client::DeleteParams;
+use coracle_client::{Client, ClientError, DeleteParams};
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::{Outcome, error};
 use coracle_records::join_token::{JoinToken, NAMESPACE};
@@ -18,12 +18,7 @@ pub async fn run(args: RevokeArgs, client: ClientArgs) -> Outcome {
     let mut failed = false;
     for typed in &args.tokens {
         let id = id(typed);
-        let name = JoinToken::secret_name(id);
-        let deleted = session
-            .client
-            .delete::<Secret>(Some(NAMESPACE), &name, &DeleteParams::default())
-            .await;
-        match deleted {
+        match revoke(&session.client, id).await {
             Ok(()) => println!("token {id} revoked"),
             Err(cause) => {
                 failed = true;
@@ -39,6 +34,14 @@ pub async fn run(args: RevokeArgs, client: ClientArgs) -> Outcome {
         }
     }
     Ok(error::exit_code(failed))
+}
+
+/// Takes a token or its ID.
+pub async fn revoke(client: &Client, token: &str) -> Result<(), ClientError> {
+    let name = JoinToken::secret_name(id(token));
+    client
+        .delete::<Secret>(Some(NAMESPACE), &name, &DeleteParams::default())
+        .await
 }
 
 /// The ID of a token (`K…::id.secret`), or the argument itself.
