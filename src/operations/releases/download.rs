@@ -3,7 +3,7 @@
 use crate::damage::{DamageMark, MARKED_BYTES_MIN};
 use crate::source::Visit;
 use coracle_channel::channel::File;
-use coracle_channel::space::{SPARE_BYTES, SpaceError, ensure_space, spare_bytes};
+use coracle_channel::space::{SpaceError, ensure_space, spare_bytes};
 use coracle_channel::{Blob, files};
 use coracle_containment::spawn_blocking;
 use coracle_host::pacing::AsyncPacedFile;

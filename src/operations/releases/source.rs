@@ -9,7 +9,7 @@ use coracle_client::outside::{self, Client, Options, OutsideError, Response, Tru
 use coracle_image::{Artifact, Images};
 use coracle_oci::Reference;
 use futures::stream::{StreamExt, TryStreamExt};
-use std::io::{self, Seek};
+use std::io::{self};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

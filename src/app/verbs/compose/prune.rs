@@ -1,11 +1,12 @@
 //! `coracle compose prune`: lists and deletes the data that was moved aside in the project's claim.
 
-use super::claim_job::{self, MOUNT_PATH, Transfer};
+use super::claim_job::{self, Transfer};
 use super::context::Context;
 use super::deployed::Deployed;
 use crate::confirm;
 use crate::volume::job::CLAIM;
 use anyhow::Context as _;
+use coracle_applications::helper_pod::MOUNT_PATH;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::print::table::render;
 use coracle_object::json_fields::text;

@@ -174,7 +174,7 @@ impl Files {
         copy.read(blob, 0).await.ok()
     }
 
-    async fn open_stored(&self, blob: &Blob, from: Option<u64>) -> Result<Reply, anyhow::Error> {
+    fn open_stored(&self, blob: &Blob, from: Option<u64>) -> Result<Reply, anyhow::Error> {
         Ok(match from {
             Some(from) => Reply {
                 answer: Answer::File,
@@ -190,7 +190,7 @@ impl Files {
             return None;
         }
         if self.store.can_send(blob).await
-            && let Ok(reply) = self.open_stored(blob, *from).await
+            && let Ok(reply) = self.open_stored(blob, *from)
         {
             return Some(reply);
         }

@@ -2,7 +2,6 @@
 
 use super::lab::{Cluster, until};
 use super::proxy_lab::{OWNER, ProxyLab, request, text};
-use crate::overview;
 use coracle_hub_api::Access;
 use coracle_hub_api::overview::problems;
 use coracle_hub_api::report::{ApplicationState, Report, Verdict};

@@ -4,7 +4,6 @@ use super::evidence::Suspect;
 use super::overlap::Overlap;
 use super::state::{Retry, Verdict};
 use coracle_channel::channel::Release;
-use coracle_channel::pod_specs::name;
 use coracle_diagnosis::problem::ObjectName;
 use coracle_manifests::manifest::ObjectId;
 use coracle_manifests::objects::ObjectError;

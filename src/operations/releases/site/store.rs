@@ -17,7 +17,7 @@ use futures::StreamExt;
 use http::Method;
 use k8s_openapi::api::core::v1::Secret;
 use serde::de::IgnoredAny;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{BufReader, Read, Write};
 
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";

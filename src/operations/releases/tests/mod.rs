@@ -328,7 +328,7 @@ async fn missing_values_arrive_at_once_and_changed_ones_with_a_release() {
 #[test]
 fn a_spare_key_takes_over_from_a_lost_one() {
     let fixture = Fixture::new();
-    let key = SigningKey::from_seed;
+    let key = |seed| SigningKey::from_seed(&[seed; 32]).unwrap();
     fixture.build(&[pod("coracle.local/hello")]).unwrap();
     fixture.open().add_key(key(9).public()).unwrap();
     fixture.open().change_key(key(2)).unwrap();

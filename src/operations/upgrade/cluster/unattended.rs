@@ -300,6 +300,7 @@ fn next_action(new: &Progress, is_newer: bool, stored: Option<&Progress>) -> Act
 #[cfg(test)]
 mod tests {
     use super::*;
+    use coracle_binary::Version;
 
     fn binary(architecture: &'static str, version: &str, digest: &str) -> Binary {
         Binary {

@@ -145,6 +145,7 @@ pub fn with_suffix(installed: &Path, ending: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stamp::own_version;
 
     fn record(state: State) -> Record {
         let installed = PathBuf::from("/usr/local/bin/coracle");

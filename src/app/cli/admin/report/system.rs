@@ -2,6 +2,7 @@
 
 use super::source::{Host, ReadError};
 use coracle_kubelet::FIRMWARE_FILE;
+use coracle_upgrade::stamp::own_version;
 use std::collections::BTreeSet;
 
 /// Of one class.
@@ -16,7 +17,7 @@ pub fn versions(host: &Host) -> String {
     [
         format!(
             "{} ({})\n",
-            coracle_verbs::version::client_version(),
+            coracle_verbs::version::client_version(&own_version().to_string()),
             std::env::consts::ARCH
         ),
         format!("time: {:.0}\n", jiff::Timestamp::now()),

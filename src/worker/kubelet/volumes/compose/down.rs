@@ -4,6 +4,7 @@ use super::claim::{Claim, STATE};
 use super::replaced;
 use super::{Error, seeds};
 use crate::volumes::{disk, if_found};
+use coracle_host::deep_walk::walk;
 use coracle_records::claim_helper::down::{ONLY_BESIDE_DATA, Remainder};
 use coracle_records::claim_helper::replaced::UNNAMED_VOLUMES;
 use std::collections::BTreeSet;

@@ -1,6 +1,7 @@
 use super::claim::Permissions;
 use super::seeds::{Source, Sources};
 use super::*;
+use coracle_records::claim_helper::down::{ALL_VOLUMES, ONLY_BESIDE_DATA, Remainder};
 use coracle_tree_archive::Tree;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
@@ -493,14 +494,14 @@ fn old_volumes_without_a_name_go_only_with_the_claim() {
     let root = directory(&[("anonymous/web/v/a", "old"), ("volumes/v/a", "named")]);
     renew(&root, "web");
     let other_data = |volumes: &[&str]| {
-        let arguments = [&[down::ONLY_BESIDE_DATA], volumes].concat();
+        let arguments = [&[ONLY_BESIDE_DATA], volumes].concat();
         match down::delete_volumes(root.path(), &arguments).unwrap() {
-            down::Remainder::Data(path) => Some(path),
-            down::Remainder::Copies(_) => None,
+            Remainder::Data(path) => Some(path),
+            Remainder::Copies(_) => None,
         }
     };
 
-    assert_eq!(other_data(&down::ALL_VOLUMES), None);
+    assert_eq!(other_data(&ALL_VOLUMES), None);
     assert_eq!(other_data(&["anonymous/web", VOLUME]), None);
     assert_eq!(read(&root, "volumes/v/a"), "named");
 
@@ -509,7 +510,7 @@ fn old_volumes_without_a_name_go_only_with_the_claim() {
         "replaced/1/v/a"
     );
     write(&root, "project/own", "data");
-    assert_eq!(other_data(&down::ALL_VOLUMES).unwrap(), "project/own");
+    assert_eq!(other_data(&ALL_VOLUMES).unwrap(), "project/own");
     assert_eq!(read(&root, "replaced/1/v/a"), "old");
 }
 
