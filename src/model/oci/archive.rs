@@ -17,7 +17,7 @@ use std::io::{self, Read, Write};
 use std::path::{Component, Path, PathBuf};
 
 /// Maximum number of members: several images of `LAYERS_MAX` layers, each with three files in docker's old format.
-const MEMBERS_MAX: usize = 16 * 1024;
+pub(crate) const MEMBERS_MAX: usize = 16 * 1024;
 
 /// Maximum length of a member's name or of a link's target, which stay in memory. Real ones have about 80 bytes.
 const NAME_BYTES_MAX: usize = 1024;
@@ -43,14 +43,14 @@ pub struct Spool {
     links: HashMap<String, String>,
 }
 
-fn invalid_archive(why: impl std::fmt::Display) -> ImageError {
+pub(crate) fn invalid_archive(why: impl std::fmt::Display) -> ImageError {
     ImageError::Archive {
         why: why.to_string(),
     }
 }
 
 /// The tar crate quotes a header that it cannot parse, whatever its bytes are.
-fn invalid_header(error: &io::Error) -> ImageError {
+pub(crate) fn invalid_header(error: &io::Error) -> ImageError {
     let message = innermost_message(error);
     let is_text = |letter: char| !letter.is_control() && letter != char::REPLACEMENT_CHARACTER;
     if message.chars().all(is_text) {
@@ -253,7 +253,7 @@ pub fn blob_name(digest: &Digest) -> String {
 }
 
 /// A member's name without `./` and `..`; `None` if it leaves the archive.
-fn member_name(path: &Path) -> Option<String> {
+pub(crate) fn member_name(path: &Path) -> Option<String> {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.components() {
         match part {

@@ -3,6 +3,7 @@
 
 pub mod archive;
 pub mod archive_contents;
+pub mod archive_platforms;
 pub mod buffers;
 pub mod decompress;
 pub mod digest;

@@ -2,6 +2,15 @@
 
 use super::manifest::DescriptorPlatform;
 
+/// The newest kind of a Node's architecture, which runs all of its variants. A Node does not state its own.
+pub fn newest(architecture: &str) -> DescriptorPlatform {
+    DescriptorPlatform {
+        os: "linux".to_owned(),
+        architecture: architecture.to_owned(),
+        variant: "v9".to_owned(),
+    }
+}
+
 /// The 32-bit platform that a 64-bit machine may also run.
 pub fn compatible_32_bit(host: &DescriptorPlatform) -> Option<DescriptorPlatform> {
     let (architecture, variant) = match host.architecture.as_str() {

@@ -1,6 +1,7 @@
 //! `coracle image`: manages a node's images, and the cluster's imported ones, through the API server.
 
 pub mod copies;
+mod import;
 mod progress;
 
 use crate::local_node;
@@ -9,7 +10,7 @@ use axum::body::Body;
 use clap::Subcommand;
 use coracle_applications::node_images;
 pub use coracle_applications::node_images::{Purpose, path};
-use coracle_client::{Client, ClientError, Lines};
+use coracle_client::{Client, ClientError};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session, request};
 use coracle_kubectl::print::table;
@@ -17,19 +18,18 @@ use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::at;
 use coracle_oci::Image;
 use futures::StreamExt;
-use http::{Method, header};
+use http::Method;
 use serde_json::{Value, json};
 use std::io::{BufRead, IsTerminal};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use tokio::io::AsyncWriteExt;
-use tokio_util::io::ReaderStream;
 
 #[derive(Debug, clap::Args)]
 pub struct ImageArgs {
     #[command(subcommand)]
     verb: ImageVerb,
-    /// Node; default: the one on this host, or the cluster's only one.
+    /// Node; default: the one on this host, or the cluster's only one. For `import`, any that runs the image.
     #[arg(long, global = true, value_name = "NAME")]
     node: Option<String>,
 }
@@ -41,6 +41,12 @@ enum ImageVerb {
         #[arg(required = true, value_name = "ARCHIVE")]
         archives: Vec<PathBuf>,
     },
+    #[command(flatten)]
+    OfNode(NodeVerb),
+}
+
+#[derive(Debug, Subcommand)]
+enum NodeVerb {
     /// Write an image to standard output, as an archive that `import` and `docker load` take.
     Export {
         #[arg(value_name = "IMAGE")]
@@ -76,18 +82,30 @@ enum ImageVerb {
 pub async fn run(args: ImageArgs, client: ClientArgs) -> Outcome {
     let session = client.connect()?;
     let here = local_node::name(&client.data_dir);
+    let verb = match args.verb {
+        ImageVerb::Import { archives } => {
+            return import::run(
+                &session.client,
+                &archives,
+                args.node.as_deref(),
+                here.as_deref(),
+            )
+            .await;
+        }
+        ImageVerb::OfNode(verb) => verb,
+    };
+
     let node = node(&session.client, args.node, here).await?;
     let images = path(&node);
-    match args.verb {
-        ImageVerb::Ls { output, .. } if output.is_json() => {
+    match verb {
+        NodeVerb::Ls { output, .. } if output.is_json() => {
             print_json(&json!({"items": node_images::list(&session.client, &images).await?}));
             Ok(ExitCode::SUCCESS)
         }
-        ImageVerb::Ls { no_trunc, .. } => list(&session, &images, no_trunc).await,
-        ImageVerb::Rm { references } => remove(&session, &images, references).await,
-        ImageVerb::Import { archives } => import(&session, &images, archives).await,
-        ImageVerb::Export { reference } => export(&session, &images, reference).await,
-        ImageVerb::Pull {
+        NodeVerb::Ls { no_trunc, .. } => list(&session, &images, no_trunc).await,
+        NodeVerb::Rm { references } => remove(&session, &images, references).await,
+        NodeVerb::Export { reference } => export(&session, &images, reference).await,
+        NodeVerb::Pull {
             references,
             username,
             ..
@@ -263,29 +281,6 @@ pub(super) async fn pull_quietly(
         .with_context(|| reference.to_owned())
 }
 
-async fn import(session: &Session, images: &str, archives: Vec<PathBuf>) -> Outcome {
-    let mut imported = Vec::new();
-    for archive in archives {
-        let name = archive.display().to_string();
-        let body = archive_body(&archive)
-            .await
-            .with_context(|| format!("cannot read {name}"))?;
-        let headers = [(header::CONTENT_TYPE, "application/x-tar")];
-        let path = format!("{images}/import");
-        let request = request(Method::POST, &path, &[], &headers, body)?;
-        let response = session
-            .client
-            .request(request)
-            .await
-            .with_context(|| name.clone())?;
-        let following = progress::follow(Lines::new(response.into_body()));
-        imported.extend(following.await.with_context(|| name.clone())?);
-    }
-
-    copies::await_second(&session.client, &imported).await?;
-    Ok(ExitCode::SUCCESS)
-}
-
 async fn export(session: &Session, images: &str, reference: String) -> Outcome {
     anyhow::ensure!(
         !std::io::stdout().is_terminal(),
@@ -310,17 +305,6 @@ async fn export(session: &Session, images: &str, reference: String) -> Outcome {
     }
     out.flush().await.context("standard output")?;
     Ok(ExitCode::SUCCESS)
-}
-
-async fn archive_body(archive: &Path) -> Result<Body, std::io::Error> {
-    if archive.as_os_str() == "-" {
-        return Ok(Body::from_stream(ReaderStream::new(tokio::io::stdin())));
-    }
-    let file = tokio::fs::File::open(archive).await?;
-    if file.metadata().await?.is_dir() {
-        return Err(std::io::Error::other("it is a directory, not an archive"));
-    }
-    Ok(Body::from_stream(ReaderStream::new(file)))
 }
 
 #[cfg(test)]
