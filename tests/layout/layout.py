@@ -22,6 +22,10 @@ BELOW: dict[str, list[str]] = {
     "app": ["operations"],
 }
 
+# The client's crate may not reach these groups, also not through other crates.
+CLIENT = Path("src/app/verbs")
+NODE_GROUPS = ["cluster", "control", "worker"]
+
 # The top modules of these crates may not import each other in a cycle.
 LAYERED = ["api", "diagnosis", "kubelet", "mesh"]
 
@@ -60,6 +64,20 @@ def layer_errors(crate: Crate) -> Iterator[str]:
             yield f"{crate.path} may not use {dependency}"
 
 
+def client_errors(crates: list[Crate]) -> Iterator[str]:
+    dependencies = {crate.path: crate.dependencies for crate in crates}
+    seen = {CLIENT}
+    routes = [[CLIENT]]
+    while routes:
+        route = routes.pop(0)
+        for dependency in sorted(set(dependencies.get(route[-1], [])) - seen):
+            seen.add(dependency)
+            if dependency.parent.name in NODE_GROUPS:
+                yield f"the client may not use {dependency}: {' > '.join(path.name for path in [*route, dependency])}"
+            else:
+                routes.append([*route, dependency])
+
+
 def cycle_errors(root: Path, crate: Crate) -> Iterator[str]:
     if crate.path.name in LAYERED:
         for cycle in modules.cycles(modules.imports(root / crate.path)):
@@ -82,7 +100,7 @@ def map_errors(root: Path, crates: list[Crate]) -> Iterator[str]:
 def errors(root: Path) -> list[str]:
     crates = read_crates(root)
     found = [error for crate in crates for error in (*layer_errors(crate), *cycle_errors(root, crate))]
-    return found + list(map_errors(root, crates))
+    return [*found, *client_errors(crates), *map_errors(root, crates)]
 
 
 if __name__ == "__main__":

@@ -35,6 +35,16 @@ class Layout(unittest.TestCase):
         for table in ["build-dependencies", "target.'cfg(unix)'.dependencies"]:
             self.assertEqual(check("base", "app", table), ["src/base/a may not use src/app/b"])
 
+    def test_the_client_reaches_no_crate_of_a_node(self) -> None:
+        def errors(last: str) -> list[str]:
+            between = Path("src/operations/a")
+            crates = [layout.Crate(layout.CLIENT, [between]), layout.Crate(between, [Path(last)])]
+            return list(layout.client_errors(crates))
+
+        self.assertEqual(errors("src/model/b"), [])
+        for group in layout.NODE_GROUPS:
+            self.assertEqual(errors(f"src/{group}/b"), [f"the client may not use src/{group}/b: verbs > a > b"])
+
     def test_a_new_group_needs_a_place(self) -> None:
         self.assertEqual(check("misc", "base"), ["src/misc/a is in no known group"])
 
