@@ -42,7 +42,7 @@ export function takeTokenFromAddress() {
 
 /**
  * Rebuilds the token from the parts that differ between tokens, which keep the QR code small. `coracle console` only
- * makes such a link if this gives exactly its token (src/app/cli/admin/console/mod.rs).
+ * makes such a link if this gives exactly its token (src/app/verbs/console/mod.rs).
  */
 export function unpack(packed) {
   const [account, rest = ''] = packed.split('.');
@@ -102,7 +102,7 @@ export function signOut() {
   setToken('');
 }
 
-/** The only namespace that the link has rights in, if `coracle console -n` made it (src/app/cli/admin/console/account.rs). */
+/** The only namespace that the link has rights in, if `coracle console -n` made it (src/app/verbs/console/account.rs). */
 export function namespaceOfSession() {
   return /^system:serviceaccount:kube-system:console-(?:view|edit)-(.+)$/.exec(session.user ?? '')?.[1];
 }

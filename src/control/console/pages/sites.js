@@ -16,7 +16,7 @@ import { column, sorted, table } from './table.js';
 import { texts as t } from './texts.js';
 
 const SITE = resourceOf('Site');
-// The icon of each state, the worst first. hub/overview/summary.rs has the same rules.
+// The icon of each state, the worst first. hub_api/overview/summary.rs has the same rules.
 const ICONS = { Cloned: 'bad', Silent: 'bad', Unwell: 'bad', Unknown: 'unknown', Offline: 'wait', Pending: 'wait', Well: 'good', Revoked: 'off' };
 const STATES = Object.keys(ICONS);
 const ROLLOUT_ICONS = { Stopped: 'bad', Complete: 'good', Progressing: 'wait' };
