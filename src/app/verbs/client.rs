@@ -20,6 +20,9 @@ struct Cli {
 }
 
 pub fn main() -> ExitCode {
+    #[cfg(windows)]
+    let _console = coracle_kubectl::terminal::AnsiOutput::enable();
+
     exit_code(run(std::env::args_os().collect()))
 }
 

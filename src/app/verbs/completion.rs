@@ -16,6 +16,7 @@ enum Shell {
     Bash,
     Zsh,
     Fish,
+    Powershell,
 }
 
 pub fn run(args: &CompletionArgs, mut command: Command) -> ExitCode {
@@ -24,6 +25,7 @@ pub fn run(args: &CompletionArgs, mut command: Command) -> ExitCode {
         Shell::Bash => clap_complete::Shell::Bash,
         Shell::Zsh => clap_complete::Shell::Zsh,
         Shell::Fish => clap_complete::Shell::Fish,
+        Shell::Powershell => clap_complete::Shell::PowerShell,
     };
     clap_complete::generate(shell, &mut command, "coracle", &mut script);
     output::write_bytes(&script);

@@ -1,8 +1,7 @@
 //! Tells the builds for ARMv6 and ARMv7 apart. Their ELF headers are alike, so this reads the section `.ARM.attributes`.
 
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, Read, Seek, SeekFrom};
 
 const SECTION_HEADER_BYTES: u64 = 40;
 const SHT_ARM_ATTRIBUTES: u32 = 0x7000_0003;
@@ -19,8 +18,7 @@ const CPU_ARCH_V7: u8 = 10;
 pub fn runs_on_armv6(file: &File) -> io::Result<bool> {
     let word = |at: u64| {
         let mut bytes = [0; 4];
-        file.read_exact_at(&mut bytes, at)
-            .map(|()| u32::from_le_bytes(bytes))
+        read_at(file, &mut bytes, at).map(|()| u32::from_le_bytes(bytes))
     };
 
     // `e_shoff` and `e_shnum`, then `sh_type`, `sh_size` and `sh_offset`; see elf(5).
@@ -29,11 +27,16 @@ pub fn runs_on_armv6(file: &File) -> io::Result<bool> {
         let header = table + index * SECTION_HEADER_BYTES;
         if word(header + 4)? == SHT_ARM_ATTRIBUTES {
             let mut section = vec![0; word(header + 20)?.min(ATTRIBUTE_BYTES_MAX) as usize];
-            file.read_exact_at(&mut section, word(header + 16)?.into())?;
+            read_at(file, &mut section, word(header + 16)?.into())?;
             return Ok(cpu_arch(&section).is_some_and(|arch| arch < CPU_ARCH_V7));
         }
     }
     Ok(false)
+}
+
+fn read_at(mut file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+    file.seek(SeekFrom::Start(offset))?;
+    file.read_exact(buffer)
 }
 
 fn cpu_arch(section: &[u8]) -> Option<u8> {
@@ -54,9 +57,10 @@ fn cpu_arch(section: &[u8]) -> Option<u8> {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use super::*;
+    use std::os::unix::fs::FileExt;
 
     #[test]
     fn the_architecture_is_read_from_the_attributes() {

@@ -326,8 +326,8 @@ fn is_rate_limit(answer: &str) -> bool {
 /// `ENOSPC` or an exhausted quota.
 fn is_full(error: &std::io::Error) -> bool {
     matches!(
-        error.raw_os_error(),
-        Some(code) if code == nix::libc::ENOSPC || code == nix::libc::EDQUOT
+        error.kind(),
+        std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded
     )
 }
 

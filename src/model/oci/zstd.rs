@@ -18,6 +18,7 @@ const BLOCKS_BYTES: u64 = 256 * 1024;
 const MEMORY_BYTES_MAX: u64 = 8 * 1024 * 1024 + BLOCKS_BYTES;
 
 /// Memory that a large window leaves for the rest of the node.
+#[cfg(target_os = "linux")]
 const RESERVE_BYTES: u64 = 32 * 1024 * 1024;
 
 const SKIPPABLE: std::ops::RangeInclusive<u32> = 0x184D_2A50..=0x184D_2A5F;
@@ -110,6 +111,8 @@ impl<R: BufRead> ZstdReader<R> {
             )));
         }
         let needed = window.next_power_of_two() + BLOCKS_BYTES;
+        // macOS and Windows swap rather than end a process.
+        #[cfg(target_os = "linux")]
         if needed > MEMORY_BYTES_MAX
             && coracle_host::memory_available()
                 .is_some_and(|available| available < needed + RESERVE_BYTES)

@@ -5,8 +5,7 @@ use coracle_delta::{Base, CHUNK_BYTES, ENCODED_BYTES_MAX, Encoder};
 use coracle_host::pacing::PacedFile;
 use ring::digest::{Context, SHA256};
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::os::unix::fs::FileExt;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 /// A file until its content is known.
@@ -29,8 +28,11 @@ impl Base for FileBase {
     }
 
     fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        match &self.0 {
-            Some((file, _)) => file.read_exact_at(buffer, offset),
+        match &mut self.0 {
+            Some((file, _)) => {
+                file.seek(SeekFrom::Start(offset))?;
+                file.read_exact(buffer)
+            }
             None => io::empty().read_exact(buffer),
         }
     }
@@ -75,7 +77,7 @@ pub fn store(
         out.file.sync_all()?;
         let blob = describe(&path)?;
         fs::rename(&path, directory.join(blob.name()))?;
-        File::open(directory)?.sync_all()?;
+        coracle_host::sync_directory(directory)?;
         Ok(blob)
     });
     if stored.is_err() {

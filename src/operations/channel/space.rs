@@ -7,7 +7,6 @@ pub const SPARE_BYTES: u64 = 256 << 20;
 /// Smaller files need no reserve, so that a release can mend the application that fills the disk.
 const SMALL_BYTES_MAX: u64 = 1 << 20;
 
-/// The space that a file of this size must leave free.
 #[derive(Debug, thiserror::Error)]
 pub enum SpaceError {
     #[error("it needs {} MiB, and the disk has {} MiB", needed.div_ceil(1 << 20), free >> 20)]
@@ -16,6 +15,7 @@ pub enum SpaceError {
     Disk(#[from] std::io::Error),
 }
 
+/// The space that a file of this size must leave free.
 pub fn spare_bytes(bytes: u64) -> u64 {
     if bytes > SMALL_BYTES_MAX {
         SPARE_BYTES
@@ -25,9 +25,7 @@ pub fn spare_bytes(bytes: u64) -> u64 {
 }
 
 pub fn ensure_space(directory: &Path, needed: u64) -> Result<(), SpaceError> {
-    let disk = nix::sys::statvfs::statvfs(directory).map_err(std::io::Error::from)?;
-    #[allow(clippy::useless_conversion)] // They are narrower on some architectures.
-    let free = u64::from(disk.blocks_available()) * disk.fragment_size() as u64;
+    let free = coracle_host::free_bytes(directory)?;
     if needed > free {
         return Err(SpaceError::Full { needed, free });
     }

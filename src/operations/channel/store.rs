@@ -11,7 +11,6 @@ use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use ring::digest::{Context, SHA256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Seek};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -183,9 +182,16 @@ impl BlobStore {
         self.unused_since.lock().await.remove(&blob.name());
         tokio::fs::rename(&unfinished.0, self.path(blob)).await?;
         // The first write has created the three directories below the root's parent.
-        for directory in std::path::absolute(directory)?.ancestors().take(4) {
-            tokio::fs::File::open(directory).await?.sync_all().await?;
-        }
+        let directory = std::path::absolute(directory)?;
+        let sync = move || {
+            directory
+                .ancestors()
+                .take(4)
+                .try_for_each(coracle_host::sync_directory)
+        };
+        tokio::task::spawn_blocking(sync)
+            .await
+            .map_err(io::Error::from)??;
 
         if let Ok(validator) = self.validator(blob) {
             let check = Check {
@@ -234,12 +240,14 @@ pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
 /// Returns a text that changes when the file is replaced, without reading it.
 pub fn validator(path: &Path) -> io::Result<String> {
     let data = std::fs::metadata(path)?;
-    Ok(format!(
-        "{} {}.{}",
-        data.len(),
-        data.ctime(),
-        data.ctime_nsec()
-    ))
+    let changed = cfg_select! {
+        unix => {{
+            use std::os::unix::fs::MetadataExt;
+            format!("{}.{}", data.ctime(), data.ctime_nsec())
+        }}
+        windows => std::os::windows::fs::MetadataExt::last_write_time(&data),
+    };
+    Ok(format!("{} {changed}", data.len()))
 }
 
 /// Returns the bytes of a file from `from` on.

@@ -12,7 +12,6 @@ use http::{Method, Request};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -183,10 +182,7 @@ impl Checkout {
         }
         coracle_host::replace_durably(&path, &index)?;
         // A web server may have to read it.
-        Ok(std::fs::set_permissions(
-            path,
-            PermissionsExt::from_mode(0o644),
-        )?)
+        Ok(coracle_host::make_world_readable(&path)?)
     }
 
     /// Returns false if neither the directory nor the hub has the file.

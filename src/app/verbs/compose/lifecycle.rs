@@ -4,6 +4,7 @@ use super::context::{Context, names_in};
 use super::deployed::Deployed;
 use super::edited_files::EditedFilesArgs;
 use super::orders::{self, carry_out};
+use super::signals;
 use super::{pause, restore, wait};
 use crate::operation;
 use anyhow::ensure;
@@ -13,7 +14,6 @@ use coracle_applications::workload::{State, Workload};
 use coracle_kubectl::Outcome;
 use coracle_orders::application::{Compose, Order, Verb};
 use coracle_records::compose_control::exec::SIGNAL;
-use nix::sys::signal::Signal;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -71,20 +71,11 @@ pub struct KillArgs {
     #[command(flatten)]
     selection: ServiceArgs,
     /// A name such as HUP, or a number. After KILL the service stays stopped.
-    #[arg(short, long, default_value = "KILL", value_parser = parse_signal)]
+    #[arg(short, long, default_value = "KILL", value_parser = signals::parse)]
     signal: i32,
     /// Include the services that are no longer in the file.
     #[arg(long)]
     remove_orphans: bool,
-}
-
-fn parse_signal(text: &str) -> Result<i32, &'static str> {
-    let name = text.to_uppercase();
-    let named = format!("SIG{}", name.trim_start_matches("SIG")).parse::<Signal>();
-    let number = named.map(|signal| signal as i32).ok().or(text.parse().ok());
-    number
-        .filter(|number| (1..=64).contains(number))
-        .ok_or("expected a signal such as HUP, or its number")
 }
 
 pub async fn stop(args: &StopArgs, context: &Context) -> Outcome {
@@ -152,7 +143,7 @@ pub async fn kill(args: &KillArgs, context: &Context) -> Outcome {
     }
     let named = &named;
 
-    if args.signal == Signal::SIGKILL as i32 {
+    if args.signal == signals::KILL {
         deployed.ensure_exists()?;
         let order = orders::order(&deployed, Verb::Kill, named, Compose::default());
         carry_out(&deployed, order).await?;

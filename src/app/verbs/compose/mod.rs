@@ -41,6 +41,7 @@ mod refused_flags;
 mod remove;
 pub mod restore;
 pub mod run;
+mod signals;
 mod template;
 mod unnamed_volumes;
 mod up;

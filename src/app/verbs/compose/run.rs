@@ -10,7 +10,6 @@ use super::refused_flags::RefusedFlags;
 use super::remove::remove_orphans;
 use super::up::{self, INTERRUPTED, YES_OF_UP};
 use super::{build, hidden_programs, node_images, pull, restore, wait};
-use crate::interrupts::StopSignals;
 use crate::volume::job::{POD, POLL, owned_by};
 use crate::{confirm, operation};
 use anyhow::{Context as _, bail, ensure};
@@ -19,6 +18,7 @@ use coracle_applications::images::project_node;
 use coracle_applications::workload::{State, Workload};
 use coracle_compose::translate::BindMode;
 use coracle_compose::{LoadOptions, Memory, Project, names};
+use coracle_host::signals::StopRequests;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::remote::{SessionResult, attach_stdio, open};
 use coracle_kubectl::verbs::exec::query;
@@ -277,7 +277,7 @@ pub async fn run(args: &RunArgs, context: &Context) -> Outcome {
     obey_pull_policy(args, &plan, settings.deployment, &live, is_quiet).await?;
     eprint!("{}", plan.changed_settings()?.unwrap_or_default());
 
-    let mut signals = StopSignals::new()?;
+    let mut signals = StopRequests::new()?;
     let outcome = tokio::select! {
         outcome = Box::pin(start(args, deployed, &one_off)) => outcome,
         () = signals.wait() => Ok(None),

@@ -19,20 +19,14 @@ pub enum Location {
 
 /// One directory for each hub. The hub has no say in its name, so it cannot pose as a new one.
 fn cache_directory(client: &ClientArgs) -> Result<PathBuf, anyhow::Error> {
-    let variable = |name| {
-        std::env::var_os(name)
-            .filter(|value| !value.is_empty())
-            .map(PathBuf::from)
-    };
-    let cache = variable("XDG_CACHE_HOME")
-        .or_else(|| Some(std::env::home_dir()?.join(".cache")))
+    let cache = coracle_host::cache_directory()
         .context("set XDG_CACHE_HOME to a directory for the copy of the hub's channel")?;
 
     let endpoint = client.endpoint()?;
     let mut identity = endpoint.certificate_authority.unwrap_or_default();
     identity.extend(endpoint.server.bytes());
     let name: String = Blob::of(&identity).name().chars().take(16).collect();
-    Ok(cache.join("coracle/channels").join(name))
+    Ok(cache.join("coracle").join("channels").join(name))
 }
 
 fn lock(directory: &Path) -> std::io::Result<File> {

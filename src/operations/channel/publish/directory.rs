@@ -4,13 +4,11 @@ use super::error::{PublishError, at};
 use crate::channel::{BLOBS, Channel, File, INDEX};
 use crate::index::{Envelope, IndexError, TrustedKeys};
 use crate::{Blob, INDEX_BYTES_MAX, PublicKey, Purpose, SigningKey, files};
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
+use coracle_host::DirectoryLock;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::fs::{self, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -26,7 +24,7 @@ pub struct Publisher {
     pub channel: Channel,
     /// Set for the channel of a hub: the serials of the releases that it needs.
     pub(super) needed_by_hub: Option<BTreeSet<u64>>,
-    _lock: Flock<fs::File>,
+    _lock: DirectoryLock,
 }
 
 pub(super) struct StoredIndex {
@@ -96,14 +94,10 @@ impl Publisher {
     }
 
     fn lock(root: &Path, key: SigningKey, signer: PublicKey) -> Result<Publisher, PublishError> {
-        let directory = fs::File::open(root).map_err(at(root))?;
-        let lock =
-            Flock::lock(directory, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| {
-                match errno {
-                    Errno::EWOULDBLOCK => PublishError::Busy(root.to_owned()),
-                    errno => at(root)(errno.into()),
-                }
-            })?;
+        let lock = coracle_host::lock_in_place(root).map_err(|error| match error {
+            TryLockError::WouldBlock => PublishError::Busy(root.to_owned()),
+            TryLockError::Error(error) => at(root)(error),
+        })?;
 
         let stored = match StoredIndex::read(root, Some(signer)) {
             Err(PublishError::NoChannel(_)) => None,
@@ -188,7 +182,7 @@ impl Publisher {
         let path = self.root.join(name);
         coracle_host::replace_durably(&path, bytes).map_err(at(&path))?;
         // A web server has to read it.
-        fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).map_err(at(&path))
+        coracle_host::make_world_readable(&path).map_err(at(&path))
     }
 }
 

@@ -3,9 +3,9 @@
 use super::{Folder, Listing};
 use crate::sealing::FILE_BYTES_MAX;
 use crate::{Error, FileId};
-use coracle_host::disks::FSTAB;
-use coracle_host::disks::mount_points::MountPoints;
-use coracle_host::{if_found, walk_error};
+#[cfg(target_os = "linux")]
+use coracle_host::disks::{FSTAB, mount_points::MountPoints};
+use coracle_host::{if_found, sync_directory, walk_error};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -41,9 +41,13 @@ impl Directory {
         if self.is_data_dir {
             return Ok(());
         }
-        let mounts =
-            MountPoints::read(Path::new("/"), Vec::new()).map_err(Error::file(Path::new(FSTAB)))?;
-        if let Some(point) = mounts.unmounted(&self.base) {
+
+        // Other systems remove a mount point with its disk.
+        #[cfg(target_os = "linux")]
+        if let Some(point) = MountPoints::read(Path::new("/"), Vec::new())
+            .map_err(Error::file(Path::new(FSTAB)))?
+            .unmounted(&self.base)
+        {
             return Err(Error::NotMounted(point));
         }
 
@@ -95,7 +99,7 @@ impl Directory {
         let path = self.root.join(folder.path(id));
         let removed = fs::remove_file(&path).and_then(|()| match path.parent() {
             // A record must not return after a power cut without its chunks.
-            Some(parent) if folder != Folder::Chunks => File::open(parent)?.sync_all(),
+            Some(parent) if folder != Folder::Chunks => sync_directory(parent),
             _ => Ok(()),
         });
         if_found(removed).map(drop).map_err(Error::file(&path))
@@ -133,6 +137,6 @@ fn create_durably(directory: &Path) -> io::Result<()> {
     match fs::create_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(error),
-        Ok(()) => File::open(directory.parent().unwrap_or(directory))?.sync_all(),
+        Ok(()) => sync_directory(directory.parent().unwrap_or(directory)),
     }
 }

@@ -5,10 +5,11 @@ use crate::compose::context::Context;
 use crate::compose::deployed::{is_selected, name_of};
 use crate::compose::exits::code_of;
 use crate::compose::logs::{LogsArgs, PrefixArgs};
-use crate::interrupts::{Interrupts, StopSignals};
+use crate::interrupts::Interrupts;
 use crate::volume::job::POLL;
 use anyhow::{Context as _, ensure};
 use coracle_applications::workload::{Container, Workload};
+use coracle_host::signals::StopRequests;
 use coracle_kubectl::Outcome;
 use futures::future::try_join3;
 use jiff::Timestamp;
@@ -92,7 +93,7 @@ impl Up<'_> {
         };
         followed.retain(|service| !args.no_attach.contains(service));
 
-        let mut signals = StopSignals::new()?;
+        let mut signals = StopRequests::new()?;
         let _interrupts = Interrupts::listen()?;
         let attached = try_join3(
             self.await_start(),
