@@ -5,6 +5,7 @@
 pub mod back_off;
 pub mod deep_walk;
 mod directory_lock;
+pub mod exchange;
 pub mod pacing;
 mod page_cache;
 mod remove;
@@ -30,8 +31,6 @@ pub use walk::{walk, walk_error};
 mod directory_watch;
 #[cfg(target_os = "linux")]
 pub mod disks;
-#[cfg(target_os = "linux")]
-pub mod exchange;
 #[cfg(target_os = "linux")]
 pub mod folder_watch;
 #[cfg(target_os = "linux")]

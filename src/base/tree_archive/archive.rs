@@ -1,14 +1,15 @@
 //! The stream of imports and exports: a tar archive with numeric owners, whose last entry says that it is complete.
 
+#[cfg(target_os = "linux")]
 use super::attributes;
+use super::system::{self, is_socket_or_device};
 use crate::error::{Error, disk};
 use coracle_host::deep_walk::walk;
-use rustix::fs::FileTypeExt;
+use coracle_paths::{LocalNames, System, posix};
 use std::collections::HashMap;
 use std::fs::Metadata;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use tar::{EntryType, Header};
 
@@ -36,9 +37,9 @@ impl Tree {
         let mut tree = Tree::default();
         visit(&root, |path, found| {
             let mut hasher = DefaultHasher::new();
-            (path, found.len(), found.ctime(), found.ctime_nsec()).hash(&mut hasher);
+            (path, found.len(), system::change_time(found)).hash(&mut hasher);
             tree.fingerprint ^= hasher.finish();
-            tree.skipped += u64::from(is_skipped(found));
+            tree.skipped += u64::from(is_socket_or_device(found));
             if found.is_file() {
                 tree.files += 1;
                 tree.bytes = tree.bytes.saturating_add(found.len());
@@ -58,27 +59,26 @@ impl Tree {
             header.set_metadata(found);
             header.set_size(0);
 
-            if found.is_file() && found.nlink() > 1 {
-                let first = first_names
-                    .entry((found.dev(), found.ino()))
-                    .or_insert_with(|| name.clone());
+            if let Some(id) = system::hard_link_id(found) {
+                let first = first_names.entry(id).or_insert_with(|| name.clone());
                 if *first != name {
                     header.set_entry_type(EntryType::Link);
                     return archive.append_link(&mut header, name, first);
                 }
             }
-            if is_skipped(found) {
+            if is_socket_or_device(found) {
                 Ok(())
-            } else if found.file_type().is_fifo() {
+            } else if system::is_pipe(found) {
                 archive.append_data(&mut header, name, io::empty())
             } else {
-                archive.append_path_with_name(path, name)
+                coracle_paths::archive::append(&mut archive, System::CURRENT, path, &name)
             }
         })?;
 
         // They come last, because new files would inherit their directory's default ACL.
+        #[cfg(target_os = "linux")]
         visit(&self.root, |path, found| {
-            if is_skipped(found) {
+            if is_socket_or_device(found) {
                 return Ok(());
             }
             for record in attributes::records(path, &self.name_of(path))? {
@@ -134,11 +134,6 @@ pub fn visit(
     Ok(())
 }
 
-fn is_skipped(file: &Metadata) -> bool {
-    let kind = file.file_type();
-    kind.is_socket() || kind.is_block_device() || kind.is_char_device()
-}
-
 /// Where [`unpack`] puts the tree.
 pub fn unpacked(directory: &Path) -> PathBuf {
     directory.join(CONTENT)
@@ -146,8 +141,13 @@ pub fn unpacked(directory: &Path) -> PathBuf {
 
 /// Returns whether the archive was complete. Only root can keep the files' owners.
 pub fn unpack(input: impl Read, directory: &Path) -> io::Result<bool> {
+    unpack_on(System::CURRENT, input, directory)
+}
+
+fn unpack_on(system: System, input: impl Read, directory: &Path) -> io::Result<bool> {
+    let mut names = LocalNames::new(system);
     let mut archive = tar::Archive::new(input);
-    archive.set_preserve_ownerships(nix::unistd::geteuid().is_root());
+    archive.set_preserve_ownerships(system::keeps_owners());
     archive.set_preserve_permissions(true);
     for entry in archive.entries()? {
         let mut entry = entry?;
@@ -156,17 +156,41 @@ pub fn unpack(input: impl Read, directory: &Path) -> io::Result<bool> {
             return Ok(true);
         }
         if name == Path::new(ATTRIBUTE) {
+            #[cfg(target_os = "linux")]
             attributes::apply(entry, directory)?;
             continue;
         }
+
+        check_storable(system, &entry, &mut names)?;
         if !name.starts_with(CONTENT) || !entry.unpack_in(directory).map_err(root_cause)? {
             return Err(io::ErrorKind::InvalidFilename.into());
         }
+        #[cfg(unix)]
         if entry.header().entry_type().is_fifo() {
-            replace_by_pipe(&directory.join(name))?;
+            system::replace_by_pipe(&directory.join(name))?;
         }
     }
     Ok(false)
+}
+
+fn check_storable(
+    system: System,
+    entry: &tar::Entry<impl Read>,
+    names: &mut LocalNames,
+) -> io::Result<()> {
+    let name = posix::clean(&String::from_utf8_lossy(&entry.path_bytes()));
+    let name = posix::strip_prefix(&name, CONTENT).ok_or(io::ErrorKind::InvalidFilename)?;
+    names.admit(&name)?;
+
+    // Windows's links need a privilege, and do not follow a target with slashes.
+    let kind = match entry.header().entry_type() {
+        EntryType::Symlink if system == System::Windows => "symbolic link",
+        EntryType::Fifo if system == System::Windows => "named pipe",
+        _ => return Ok(()),
+    };
+    Err(io::Error::other(format!(
+        "Windows cannot store the {kind} {name:?}; export it to a Linux or macOS computer"
+    )))
 }
 
 /// The tar crate's own messages leave out the reason, such as a full disk.
@@ -178,11 +202,80 @@ fn root_cause(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), cause.to_string())
 }
 
-/// The tar crate unpacks a pipe as an empty file.
-fn replace_by_pipe(path: &Path) -> io::Result<()> {
-    let file = path.symlink_metadata()?;
-    std::fs::remove_file(path)?;
-    nix::unistd::mkfifo(path, nix::sys::stat::Mode::empty())?;
-    std::os::unix::fs::lchown(path, Some(file.uid()), Some(file.gid()))?;
-    std::fs::set_permissions(path, file.permissions())
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn a_tree_arrives_on_the_system_that_has_packed_it() {
+        let [source, target] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let long = format!("{}/ü", "directory".repeat(20));
+        let file = source.path().join(&long);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, "data").unwrap();
+
+        let mut stream = Vec::new();
+        Tree::scan(source.path())
+            .unwrap()
+            .pack(&mut stream)
+            .unwrap();
+        let mut archive = tar::Archive::new(stream.as_slice());
+        let mut entries = archive.entries().unwrap();
+        let expected = format!("{CONTENT}/{long}");
+        assert!(entries.any(|entry| &*entry.unwrap().path_bytes() == expected.as_bytes()));
+
+        assert!(unpack(stream.as_slice(), target.path()).unwrap());
+        assert_eq!(
+            fs::read(unpacked(target.path()).join(long)).unwrap(),
+            b"data"
+        );
+    }
+
+    #[test]
+    fn a_laptop_names_what_it_cannot_store() {
+        for (system, name, kind, cause) in [
+            (
+                System::MacOs,
+                "Photo",
+                EntryType::Regular,
+                "differ only in case",
+            ),
+            (
+                System::Windows,
+                "12:30",
+                EntryType::Regular,
+                "a file named \"12:30\"",
+            ),
+            (
+                System::Windows,
+                "latest",
+                EntryType::Symlink,
+                "symbolic link \"latest\"",
+            ),
+            (
+                System::Windows,
+                "queue",
+                EntryType::Fifo,
+                "named pipe \"queue\"",
+            ),
+        ] {
+            let mut archive = tar::Builder::new(Vec::new());
+            for (name, kind) in [("photo", EntryType::Regular), (name, kind)] {
+                let mut header = Header::new_gnu();
+                header.set_entry_type(kind);
+                header.set_size(0);
+                header.set_mode(0o644);
+                header.set_uid(0);
+                header.set_gid(0);
+                archive
+                    .append_data(&mut header, format!("{CONTENT}/{name}"), io::empty())
+                    .unwrap();
+            }
+
+            let (stream, target) = (archive.into_inner().unwrap(), tempfile::tempdir().unwrap());
+            let error = unpack_on(system, stream.as_slice(), target.path()).unwrap_err();
+            assert!(error.to_string().contains(cause), "{error}");
+        }
+    }
 }

@@ -17,7 +17,6 @@ use coracle_records::cluster_backup::{self, ACCESS, Access, Key, Route, access_s
 use coracle_records::node::SERVER_LABEL;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 
 pub const LOCATION: &str = "RESTIC_REPOSITORY";
 
@@ -170,10 +169,7 @@ impl Repository {
     /// The directory in its normal form, or the URL without its credentials.
     pub fn place(&self) -> Option<String> {
         match &self.location.directory {
-            Some(directory) => {
-                let normal: PathBuf = Path::new(directory).components().collect();
-                Some(normal.display().to_string())
-            }
+            Some(directory) => Some(coracle_paths::posix::clean(directory)),
             None => self.get(LOCATION).as_deref().map(without_credentials),
         }
     }

@@ -6,6 +6,7 @@ use coracle_applications::workload::Workload;
 use coracle_compose::translate::{RelativeBind, is_portable};
 use coracle_kubectl::connect::Session;
 use coracle_object::json_fields::{list, text};
+use coracle_paths::posix;
 use coracle_records::compose::{CLAIM, PROJECT};
 use coracle_records::compose_binds::{DIRECT_BINDS, DirectBind, DirectBinds};
 use coracle_restores::projects::recorded;
@@ -45,7 +46,7 @@ fn coverable(mut binds: Vec<RelativeBind>, in_claim: &[&str]) -> Vec<DirectBind>
         // Its mount would hide that data from the backup.
         let hides = in_claim
             .iter()
-            .any(|path| Path::new(path).starts_with(&bind.claim_path));
+            .any(|path| posix::starts_with(path, &bind.claim_path));
         (!hides && kind.is_none_or(|kind| kind.is_file() || kind.is_dir())).then(|| DirectBind {
             source: bind.source.to_string_lossy().into_owned(),
             claim_path: bind.claim_path,
@@ -118,7 +119,7 @@ pub async fn print_coverage(deployed: &Deployed, claim: &Value) -> Result<(), an
     left_out.retain(|path| {
         !binds
             .iter()
-            .any(|bind| Path::new(path).starts_with(&bind.source))
+            .any(|bind| posix::starts_with(path, &bind.source))
     });
 
     if !binds.is_empty() {

@@ -20,7 +20,7 @@ pub fn outermost(binds: impl IntoIterator<Item = RelativeBind>) -> Vec<RelativeB
     for bind in binds {
         // `..` has the project's directory in it, but at another path of the claim.
         let contains = |other: &RelativeBind| {
-            std::path::Path::new(&bind.claim_path).starts_with(&other.claim_path)
+            coracle_paths::posix::starts_with(&bind.claim_path, &other.claim_path)
         };
         if !outer.iter().any(contains) {
             outer.push(bind);

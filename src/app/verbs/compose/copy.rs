@@ -9,6 +9,7 @@ use anyhow::{bail, ensure};
 use coracle_applications::workload::{self, State};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::verbs::cp::{Container, Destination};
+use coracle_paths::System;
 use coracle_records::compose_control::exec::USER;
 use std::path::Path;
 use std::process::ExitCode;
@@ -29,11 +30,11 @@ pub struct CopyArgs {
     _refused: RefusedFlags,
 }
 
-/// A path that begins with `.` or `/` is local, also if it has a colon.
+/// A path that begins with `.`, `/` or a drive of Windows is local, also if it has a colon.
 fn in_service(argument: &str) -> Option<(&str, String)> {
     let (service, path) = argument
         .split_once(':')
-        .filter(|_| !argument.starts_with(['.', '/']))?;
+        .filter(|_| !System::CURRENT.is_explicit_path(argument))?;
     Some((service, format!("/{}", path.trim_start_matches('/'))))
 }
 
@@ -128,7 +129,13 @@ impl Transfer<'_> {
     }
 
     fn destination<P>(&self, path: P) -> Destination<P> {
-        if self.args.source.ends_with("/.") {
+        let system = if self.is_upload {
+            System::CURRENT
+        } else {
+            System::Linux
+        };
+        let directory = self.args.source.strip_suffix('.').unwrap_or_default();
+        if directory.ends_with(|last| system.is_separator(last)) {
             Destination::At(path)
         } else {
             Destination::AtOrIn(path)

@@ -11,14 +11,13 @@ use crate::volume::job::{POD, POLL, is_terminating, owned_by};
 use anyhow::{Context as _, bail, ensure};
 use coracle_applications::workload::{Container, State, Workload, is_finished, stop_of};
 use coracle_client::revisions;
-use coracle_compose::files::clean;
 use coracle_compose::translate::CHECKSUM;
 use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
 use coracle_orders::application::Verb;
+use coracle_paths::posix;
 use coracle_records::compose::{POD_OPTIONS, Restart, SERVICE, STOPPED_REPLICAS};
 use coracle_records::compose_control::{ONE_OFF, Stop};
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The pod gives `coracle compose cp` the files of the Compose service's container with this name.
@@ -210,7 +209,7 @@ async fn ensure_mounted(
     let mounts = list(&container.spec, "/volumeMounts")
         .iter()
         .filter(|mount| !is_private(mount));
-    let mut shared: Vec<PathBuf> = mounts
+    let mut shared: Vec<String> = mounts
         .map(|mount| text(mount, "/mountPath").into())
         .collect();
     shared.extend(
@@ -219,11 +218,10 @@ async fn ensure_mounted(
             .unwrap_or_default(),
     );
 
-    let path = clean(Path::new(path));
+    let path = posix::clean(path);
     ensure!(
-        shared.iter().any(|mount| path.starts_with(mount)),
-        "{} is in no volume or bind of {}. Such files can be copied while the container runs, or while its service is stopped and has only one container",
-        path.display(),
+        shared.iter().any(|mount| posix::starts_with(&path, mount)),
+        "{path} is in no volume or bind of {}. Such files can be copied while the container runs, or while its service is stopped and has only one container",
         container.title()
     );
     Ok(())

@@ -9,11 +9,12 @@ use super::plan::{Plan, Purpose};
 use crate::volume::job::DEPLOYMENT;
 use anyhow::{Context as _, bail, ensure};
 use coracle_applications::helper_pod::MOUNT_PATH;
-use coracle_compose::files::clean;
 use coracle_compose::names;
 use coracle_compose::translate::{Storage, StorageSource, storage};
 use coracle_kubectl::Outcome;
 use coracle_object::json_fields::{integer, list, text};
+use coracle_paths::posix;
+use coracle_paths::posix;
 use coracle_records::claim_helper::import::RECEIVE;
 use coracle_records::compose::{CLAIM, anonymous_volume};
 use std::path::{Path, PathBuf};
@@ -36,7 +37,7 @@ pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
     // Any service may pin the project, and so decide on which node the data must be.
     let project = context.load(&[])?;
     let services = names_in(&project, "services");
-    let is_bind = args.target.starts_with(['.', '/']);
+    let is_bind = project.system.is_explicit_path(&args.target);
     let plan = Plan::for_project(
         context,
         project,
@@ -52,7 +53,7 @@ pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
         args.source.display()
     );
     ensure!(
-        !names::is_bind_path(&path) || is_mounted(&plan, Path::new(&path))?,
+        !names::is_bind_path(&path) || is_mounted(&plan, &path)?,
         "no service mounts {0} from the project's claim: add `--claim-path {0}`",
         args.target
     );
@@ -102,8 +103,8 @@ pub async fn copy(
 /// The path in the claim of a volume's name, a bind's source, or `SERVICE:/PATH`.
 pub fn claim_path(plan: &Plan, target: &str) -> Result<String, anyhow::Error> {
     let storage = storage(&plan.project, &plan.options)?;
-    if target.starts_with(['.', '/']) {
-        let source = clean(&plan.project.directory.join(target));
+    if plan.project.system.is_explicit_path(target) {
+        let source = plan.project.resolve(target);
         return storage.iter().find_map(|mount| bind_path(mount, &source)).with_context(|| {
             format!("no bind at {target} lives in the project's claim: check the path, or add `--claim-path {target}`")
         });
@@ -122,7 +123,7 @@ pub fn claim_path(plan: &Plan, target: &str) -> Result<String, anyhow::Error> {
         is_enabled(&plan.project, service),
         "no such service: {service}"
     );
-    let path = clean(Path::new(path)).to_string_lossy().into_owned();
+    let path = posix::clean(path);
     ensure!(
         path.starts_with('/') && path != "/",
         "{target} needs the absolute path of a volume in the container"
@@ -149,14 +150,14 @@ pub fn claim_path(plan: &Plan, target: &str) -> Result<String, anyhow::Error> {
 }
 
 /// A small bind that no service can write to is mounted from a Secret.
-fn is_mounted(plan: &Plan, path: &Path) -> Result<bool, anyhow::Error> {
+fn is_mounted(plan: &Plan, path: &str) -> Result<bool, anyhow::Error> {
     Ok(workloads(&plan.translation.objects)?
         .iter()
         .flat_map(|workload| &workload.containers)
         .flat_map(|container| list(&container.spec, "/volumeMounts"))
         .filter(|mount| text(mount, "/name") == CLAIM)
-        .map(|mount| Path::new(text(mount, "/subPath")))
-        .any(|mounted| mounted.starts_with(path) || path.starts_with(mounted)))
+        .map(|mount| text(mount, "/subPath"))
+        .any(|mounted| posix::starts_with(mounted, path) || posix::starts_with(path, mounted)))
 }
 
 /// The place in the claim of `wanted`, if that is the bind's source, or lies below or above it.
@@ -165,11 +166,16 @@ fn bind_path(mount: &Storage, wanted: &Path) -> Option<String> {
         return None;
     };
     if let Ok(below) = wanted.strip_prefix(source) {
-        let path = format!("{}/{}", mount.claim_path, below.display());
-        return Some(path.trim_end_matches('/').to_owned());
+        return Some(posix::join(
+            &mount.claim_path,
+            &posix::from_relative(below)?,
+        ));
     }
 
-    let suffix = format!("/{}", source.strip_prefix(wanted).ok()?.display());
+    let suffix = format!(
+        "/{}",
+        posix::from_relative(source.strip_prefix(wanted).ok()?)?
+    );
     mount.claim_path.strip_suffix(&suffix).map(str::to_owned)
 }
 

@@ -11,10 +11,10 @@ use coracle_kubectl::connect::Session;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::text;
 use coracle_oci::{Image, Reference};
+use coracle_paths::posix;
 use coracle_records::compose_state::PinnedImage;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// A node that has just died still counts as ready.
@@ -29,7 +29,7 @@ pub fn started_image<'a>(container: &Container, stored: &'a [Image]) -> Option<&
 }
 
 /// The paths of the `VOLUME`s of its image. `None`: it has not run, or its node cannot be asked.
-pub async fn declared_volumes(deployed: &Deployed, container: &Container) -> Option<Vec<PathBuf>> {
+pub async fn declared_volumes(deployed: &Deployed, container: &Container) -> Option<Vec<String>> {
     let node = container.pod.pointer("/spec/nodeName")?.as_str()?;
     let path = coracle_applications::node_images::path(node);
     let listing = node_images::list(&deployed.session.client, &path);
@@ -37,7 +37,13 @@ pub async fn declared_volumes(deployed: &Deployed, container: &Container) -> Opt
         .await
         .ok()?
         .ok()?;
-    Some(started_image(container, &stored)?.config.volumes.clone())
+    let volumes = &started_image(container, &stored)?.config.volumes;
+    Some(
+        volumes
+            .iter()
+            .map(|path| posix::clean(&path.to_string_lossy()))
+            .collect(),
+    )
 }
 
 /// For `down --rmi`. As under Docker, an image stays while a container has it, and the next `up` pulls the others again.

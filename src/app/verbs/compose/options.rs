@@ -5,9 +5,11 @@ use super::deployed::{Deployed, annotation};
 use crate::setting_changes::SettingChanges;
 use anyhow::{Context, ensure};
 use coracle_compose::Project;
-use coracle_compose::files::clean;
-use coracle_compose::translate::{BindMode, TranslateOptions, claim_binds, has_bind_near};
+use coracle_compose::translate::{
+    BindMode, TranslateOptions, claim_binds, has_bind_near, relative_to,
+};
 use coracle_object::json_fields::{Fields, FieldsMut};
+use coracle_paths::System;
 use coracle_records::compose::UP_OPTIONS;
 use coracle_records::compose_binds::FILE_PATHS;
 use serde::de::DeserializeOwned;
@@ -103,9 +105,29 @@ struct Paths {
 }
 
 impl Paths {
+    /// Writes the paths of Windows as every other computer reads them.
+    fn with_slashes(mut self, project: &Project) -> Paths {
+        let is_of_windows = |path: &&mut String| {
+            project.system == System::Windows
+                && !path.starts_with(['/', '~'])
+                && path.contains(['\\', ':'])
+        };
+        for path in self
+            .claim
+            .iter_mut()
+            .chain(&mut self.host)
+            .filter(is_of_windows)
+        {
+            *path = relative_to(&project.directory, &project.resolve(path))
+                .display()
+                .to_string();
+        }
+        self
+    }
+
     /// Removes the paths that `other` has in either list, however they are spelled.
     fn remove(&mut self, other: &Paths, project: &Project) {
-        let absolute = |path: &String| clean(&project.directory.join(path));
+        let absolute = |path: &String| project.resolve(path);
         for named in other.claim.iter().chain(&other.host) {
             self.claim.retain(|path| absolute(path) != absolute(named));
             self.host.retain(|path| absolute(path) != absolute(named));
@@ -154,7 +176,8 @@ impl Remembered {
         let mut flags = Paths {
             claim: args.claim_path.clone(),
             host: args.host_path.clone(),
-        };
+        }
+        .with_slashes(project);
         for (named, remembered) in [
             (&mut flags.claim, &mut self.paths.claim),
             (&mut flags.host, &mut self.paths.host),
@@ -173,7 +196,7 @@ impl Remembered {
     fn follow_file(&mut self, project: &Project) {
         // The translation refuses a malformed extension, and names its line.
         let current = Paths::deserialize(project.model.field("x-coracle")).unwrap_or_default();
-        let mut previous = std::mem::replace(&mut self.in_file, current);
+        let mut previous = std::mem::replace(&mut self.in_file, current.with_slashes(project));
 
         let added = |new: &[String], old: &[String]| {
             new.iter()
@@ -199,7 +222,7 @@ impl Remembered {
     /// Those of the file stay, and so do absolute ones, and those of a service that the file lacks.
     pub fn forget_claim_paths_of(&mut self, sources: &BTreeSet<PathBuf>, project: &Project) {
         self.paths.claim.retain(|path| {
-            let absolute = clean(&project.directory.join(path));
+            let absolute = project.resolve(path);
             path.starts_with('/') || !sources.iter().any(|source| source.starts_with(&absolute))
         });
     }
@@ -296,6 +319,25 @@ mod tests {
             &Memory::default().with("/shop/compose.yaml", text),
         )
         .unwrap()
+    }
+
+    #[test]
+    fn a_path_from_windows_is_remembered_as_linux_writes_it() {
+        let mut project = project("services: {a: {image: a}}");
+        project.system = System::Windows;
+        project.directory = "C:/shop".into();
+
+        let args = TranslateArgs {
+            claim_path: [r".\db\", r"c:\shop\a\b", r"..\media", "logs", "/srv"]
+                .map(String::from)
+                .into(),
+            ..TranslateArgs::default()
+        };
+        let remembered = Remembered::default().with(&args, &project);
+        assert_eq!(
+            remembered.paths.claim,
+            ["./db", "./a/b", "../media", "logs", "/srv"]
+        );
     }
 
     #[test]

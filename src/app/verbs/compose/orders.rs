@@ -13,8 +13,8 @@ use coracle_compose::translate::{BindMode, relative_binds};
 use coracle_object::json_fields::{Fields, list, text};
 use coracle_orders::Subject;
 use coracle_orders::application::{Compose, File, Order, Verb};
+use coracle_paths::posix;
 use std::collections::BTreeSet;
-use std::path::Path;
 
 /// Of the sources' paths, so that the order has room for them.
 const SOURCES_BYTES_MAX: usize = 384 << 10;
@@ -161,11 +161,11 @@ pub fn sources(deployed: &Deployed, project: &Project) -> Result<BTreeSet<String
             .filter(|entry| entry.file_type().is_file())
         {
             let inside = entry.path().strip_prefix(&bind.source)?;
-            let path: std::path::PathBuf = Path::new(&bind.claim_path)
-                .join(inside)
-                .components()
-                .collect();
-            let path = path.display().to_string();
+            // Such a file is never copied.
+            let Some(inside) = posix::from_relative(inside) else {
+                continue;
+            };
+            let path = posix::join(&bind.claim_path, &inside);
 
             bytes += path.len() + 3;
             anyhow::ensure!(

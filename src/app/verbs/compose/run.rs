@@ -24,6 +24,7 @@ use coracle_kubectl::remote::{SessionResult, attach_stdio, open};
 use coracle_kubectl::verbs::exec::query;
 use coracle_manifests::compose::node_check::check_one_off;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
+use coracle_paths::System;
 use coracle_streaming::channel::V5;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
@@ -118,6 +119,19 @@ impl RunArgs {
 
     /// The flags that have a short syntax, as the loader reads them from a file.
     fn parsed(&self, project: &Project) -> Result<Value, anyhow::Error> {
+        let system = project.system;
+        let is_local = |volume: &&String| {
+            volume.starts_with('~') || (system.is_explicit_path(volume) && !volume.starts_with('/'))
+        };
+        if system != System::Linux
+            && let Some(volume) = self.volume.iter().find(is_local)
+        {
+            anyhow::bail!(
+                "--volume {volume} names a path of this {system} computer, but takes only volumes and the board's absolute paths: \
+                 add the bind to the Compose file to send a copy"
+            );
+        }
+
         let service = json!({"image": "x", "volumes": self.volume, "ports": self.publish, "entrypoint": self.entrypoint});
         let volumes: Value = names_in(project, "volumes")
             .into_iter()

@@ -11,6 +11,7 @@ use coracle_applications::helper_pod::MOUNT_PATH;
 use coracle_applications::workload::{Container, Workload};
 use coracle_compose::names::anonymous_directory;
 use coracle_object::json_fields::{list, text};
+use coracle_paths::posix;
 use coracle_records::claim_helper::import::RECEIVE;
 use coracle_records::compose;
 use coracle_tree_archive::Tree;
@@ -19,7 +20,6 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 
 /// The Compose services that `down` or `rm` has removed, and whose volumes without a name the next `up` moves aside, as JSON.
 /// - On: PersistentVolumeClaim
@@ -73,15 +73,15 @@ async fn has_unnamed_volume(deployed: &Deployed, container: &Container) -> Optio
     let directory = anonymous_directory(&container.service);
     if mounts
         .iter()
-        .any(|mount| Path::new(text(mount, "/subPath")).starts_with(&directory))
+        .any(|mount| posix::starts_with(text(mount, "/subPath"), &directory))
     {
         return Some(true);
     }
 
-    let is_mounted = |path: &Path| {
+    let is_mounted = |path: &str| {
         mounts
             .iter()
-            .any(|mount| Path::new(text(mount, "/mountPath")) == path)
+            .any(|mount| posix::clean(text(mount, "/mountPath")) == path)
     };
     let declared = declared_volumes(deployed, container).await?;
     Some(declared.iter().any(|path| !is_mounted(path)))

@@ -3,6 +3,7 @@
 use super::job::Transfer;
 use anyhow::{Context as _, bail};
 use coracle_host::if_found;
+use coracle_paths::clean;
 use coracle_tree_archive::unpacked;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -33,16 +34,19 @@ pub fn check_target(given: &Path) -> Result<PathBuf, anyhow::Error> {
     let name = given.display();
     let path =
         match if_found(given.canonicalize()).with_context(|| format!("cannot read {name}"))? {
-            Some(path) => path,
+            Some(path) => clean(&path),
             None if given.is_symlink() => bail!("{name} is a link to something that is missing"),
-            None => coracle_compose::files::clean(&std::path::absolute(given)?),
+            None => clean(&std::path::absolute(given)?),
         };
-    let mounts = coracle_host::mounts::read().context("cannot read the mount table")?;
-    if let Some(mount) = mounts.iter().find(|mount| mount.point.starts_with(&path)) {
-        bail!(
-            "{} is a mount point, so {name} cannot be replaced: use a directory in that mount",
-            mount.point.display()
-        );
+    #[cfg(target_os = "linux")]
+    {
+        let mounts = coracle_host::mounts::read().context("cannot read the mount table")?;
+        if let Some(mount) = mounts.iter().find(|mount| mount.point.starts_with(&path)) {
+            bail!(
+                "{} is a mount point, so {name} cannot be replaced: use a directory in that mount",
+                mount.point.display()
+            );
+        }
     }
     Ok(path)
 }
@@ -136,6 +140,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)]
     fn a_link_keeps_leading_to_the_data() {
         let root = tempfile::tempdir().unwrap();
         let (link, disk) = (root.path().join("library"), root.path().join("disk"));

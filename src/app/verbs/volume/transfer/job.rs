@@ -7,6 +7,7 @@ pub use coracle_applications::helper_pod::{MOUNT_PATH, pod_spec};
 use coracle_kubectl::connect::Session;
 use coracle_kubectl::remote::{SessionResult, Socket, Target, copy_streams, open};
 use coracle_kubectl::verbs::exec::query;
+use coracle_paths::System;
 use coracle_streaming::channel::V5;
 use coracle_tree_archive::Tree;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
@@ -41,6 +42,12 @@ impl Transfer {
             eprintln!(
                 "Warning: {} sockets or devices were left out.",
                 tree.skipped
+            );
+        }
+        if System::CURRENT != System::Linux {
+            eprintln!(
+                "The files will belong to root, because the users of {} mean nothing on a board.",
+                System::CURRENT
             );
         }
         Ok(Transfer::Send(tree))

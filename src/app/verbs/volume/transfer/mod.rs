@@ -66,8 +66,10 @@ pub async fn export(session: &Session, args: &ExportArgs) -> Result<(), anyhow::
 
     let operation = Operation::plan(session, claim, Source::Export).await?;
     let destination = Destination::prepare(&args.destination)?;
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("The files will belong to you. Only root can keep their owners.");
+    if !coracle_tree_archive::keeps_owners() {
+        eprintln!(
+            "The files will belong to you. Only root on Linux or macOS can keep their owners."
+        );
     }
 
     let commit = |_| {
