@@ -3,6 +3,7 @@
 pub mod binds;
 pub mod down;
 pub mod import;
+pub mod replaced;
 pub mod whole_claim;
 
 /// The built-in image with the node's own binary.
