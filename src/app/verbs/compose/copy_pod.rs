@@ -2,6 +2,7 @@
 //!
 //! It has the container's image and mounts. A node hands a stopped pod's own files to the next pod with the same owner. So this
 //! pod gets the service's ReplicaSet as its owner, takes those files, and keeps them after its own stop for the service's next start.
+//! If the command is killed, the node gives them back when the service starts or this pod is deleted.
 
 use super::deployed::{Deployed, annotation, label, name_of};
 use super::node_images::declared_volumes;
@@ -11,14 +12,13 @@ use crate::volume::job::{POD, POLL, is_terminating, owned_by};
 use anyhow::{Context as _, bail, ensure};
 use coracle_applications::workload::{Container, State, Workload, is_finished, stop_of};
 use coracle_client::revisions;
-use coracle_compose::files::clean;
 use coracle_compose::translate::CHECKSUM;
 use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
 use coracle_orders::application::Verb;
+use coracle_paths::posix;
 use coracle_records::compose::{POD_OPTIONS, Restart, SERVICE, STOPPED_REPLICAS};
 use coracle_records::compose_control::{ONE_OFF, Stop};
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The pod gives `coracle compose cp` the files of the Compose service's container with this name.
@@ -52,6 +52,8 @@ pub struct CopyPod {
     stop: Option<Stop>,
     /// Earlier pods of this kind, whose files it takes.
     predecessors: Vec<Value>,
+    /// It has taken them.
+    has_started: bool,
 }
 
 impl CopyPod {
@@ -68,6 +70,7 @@ impl CopyPod {
             name,
             stop: None,
             predecessors: Vec::new(),
+            has_started: false,
         };
 
         let has_replicas = annotation(&workload.deployment, STOPPED_REPLICAS)
@@ -113,14 +116,11 @@ impl CopyPod {
         Ok(copy_pod)
     }
 
-    pub async fn await_start(&self, deployed: &Deployed) -> Result<Container, anyhow::Error> {
+    pub async fn await_start(&mut self, deployed: &Deployed) -> Result<Container, anyhow::Error> {
         let started = wait::until_one_off_starts(deployed, &self.name).await;
         let container =
             started.context("cannot start the pod for the copy, whose image must have `tar`")?;
-
-        for pod in &self.predecessors {
-            deployed.objects().discard(POD, name_of(pod)).await?;
-        }
+        self.has_started = true;
         Ok(container)
     }
 
@@ -148,6 +148,11 @@ impl CopyPod {
                 self.name
             );
             tokio::time::sleep(POLL).await;
+        }
+
+        // Not earlier, because the files return to one of them if this pod is deleted.
+        for pod in self.predecessors.iter().filter(|_| self.has_started) {
+            objects.discard(POD, name_of(pod)).await?;
         }
         Ok(())
     }
@@ -210,7 +215,7 @@ async fn ensure_mounted(
     let mounts = list(&container.spec, "/volumeMounts")
         .iter()
         .filter(|mount| !is_private(mount));
-    let mut shared: Vec<PathBuf> = mounts
+    let mut shared: Vec<String> = mounts
         .map(|mount| text(mount, "/mountPath").into())
         .collect();
     shared.extend(
@@ -219,11 +224,10 @@ async fn ensure_mounted(
             .unwrap_or_default(),
     );
 
-    let path = clean(Path::new(path));
+    let path = posix::clean(path);
     ensure!(
-        shared.iter().any(|mount| path.starts_with(mount)),
-        "{} is in no volume or bind of {}. Such files can be copied while the container runs, or while its service is stopped and has only one container",
-        path.display(),
+        shared.iter().any(|mount| posix::starts_with(&path, mount)),
+        "{path} is in no volume or bind of {}. Such files can be copied while the container runs, or while its service is stopped and has only one container",
         container.title()
     );
     Ok(())

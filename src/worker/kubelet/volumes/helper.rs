@@ -2,12 +2,13 @@
 //! process then stays responsive, and can end.
 
 use super::Ownership;
-use super::compose::{self, ClaimMount, Request, down, import, stall, whole_claim};
+use super::compose::{self, ClaimMount, Request, down, import, replaced, stall, whole_claim};
 use super::nfs::program as nfs;
 use crate::volumes::await_attach;
 use coracle_host::back_off;
 use coracle_records::claim_helper::down::DELETE_VOLUMES;
 use coracle_records::claim_helper::import::{RECEIVE, SEND, WAIT};
+use coracle_records::claim_helper::replaced::LIST_REPLACED;
 use coracle_records::claim_helper::whole_claim::{HOLD, RECEIVE_CLAIM, SEND_CLAIM, SETTLE};
 use coracle_records::claim_helper::{HELPER_VERB, binds};
 use coracle_runtime::subpath;
@@ -105,6 +106,9 @@ pub fn main(arguments: &[String]) -> ExitCode {
                     .map_err(|error| error.to_string())
             })
             .map(|targets| println!("{}", serde_json::json!(targets))),
+        [LIST_REPLACED, root] => replaced::list(Path::new(root))
+            .map(|found| print!("{}", serde_json::json!(found)))
+            .map_err(|error| error.to_string()),
         [WAIT, root] => import::wait(Path::new(root)).map_err(|error| error.to_string()),
         [RECEIVE, root, path, replaces] => {
             let input = io::stdin().lock();

@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/#configure-volume-permission-and-ownership-change-policy-for-pods>
 
 use super::{VolumeError, disk, set_mode};
+use crate::spec::volumes::CsiVolume;
 use coracle_host::deep_walk::walk;
 use k8s_openapi::api::core::v1::Pod;
 use std::fs;
@@ -32,6 +33,14 @@ impl Ownership {
             on_root_mismatch: context
                 .and_then(|c| c.fs_group_change_policy.as_deref())
                 .is_some_and(|policy| policy == "OnRootMismatch"),
+        }
+    }
+
+    pub fn of_csi_volume(pod: &Pod, volume: &CsiVolume) -> Ownership {
+        if volume.keeps_owners {
+            Ownership::default()
+        } else {
+            Ownership::of(pod)
         }
     }
 
