@@ -5,7 +5,8 @@ use super::error::{PublishError, at};
 use coracle_manifests::compose::release::{Declared, ProjectInputs};
 use coracle_manifests::{Rendered, compose};
 use coracle_object::data_holders::is_data_kind;
-use coracle_object::json_fields::{Fields, FieldsMut, boolean, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, map, present, text};
+use coracle_paths::System;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -97,6 +98,12 @@ pub fn read(
         }
         remove_server_fields(&mut object);
         protect_data(&key, &mut object)?;
+        if System::CURRENT == System::Windows && has_windows_line_ends(&object) {
+            findings.warn(format!(
+                "{key} has Windows line ends (CRLF), so the release differs from one of a checkout with LF; \
+                 add `* text=auto eol=lf` to .gitattributes"
+            ));
+        }
 
         match positions.get(&key) {
             Some(position) if objects.get(*position) == Some(&object) => {
@@ -110,6 +117,12 @@ pub fn read(
         }
     }
     Ok((objects, inputs))
+}
+
+/// A kustomization puts files into ConfigMaps as they are, and Git for Windows checks text out with CRLF.
+fn has_windows_line_ends(object: &Value) -> bool {
+    let mut texts = map(object, "/data").values().filter_map(Value::as_str);
+    text(object, "/kind") == "ConfigMap" && texts.any(|content| content.contains("\r\n"))
 }
 
 fn is_kustomization(path: &Path) -> bool {
