@@ -98,9 +98,11 @@ do_finish() { rm -f $UNFINISHED; }
 
 # The answer comes first, because the reboot may cut the connection.
 do_reboot() {
+  # Once the record is gone, no later run would reboot.
+  trap '' PIPE
   rm -rf "$files" $UNFINISHED
   sync
-  answer 'done'
+  answer 'done' || true
   reboot < /dev/null
   exit
 }
