@@ -6,51 +6,28 @@
 use super::ChannelServer;
 use super::messages::PeerRequest;
 use super::replica::{PeerError, ReplicaError};
-use crate::rollout::{RolloutState, StateError};
-use crate::{OpenError, Site};
+use crate::OpenError;
 use axum::body::Body;
 use coracle_api::status::{ApiError, ApiResult, json_response};
+use coracle_channel::channel::parse_hex;
+use coracle_channel::store::StoreError;
+use coracle_channel::{Blob, INDEX_BYTES_MAX};
+use coracle_hub_api::Site;
+use coracle_hub_api::publishing::{CHANNEL, Commit, FILES, Head, MISSING, PAUSE, RESUME};
+use coracle_hub_api::rollout::{RolloutState, StateError};
 use coracle_object::clock;
-use coracle_releases::channel::parse_hex;
-use coracle_releases::hub::{ChannelCopy, StoreError};
-use coracle_releases::{Blob, INDEX_BYTES_MAX};
+use coracle_releases::hub::ChannelCopy;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use http::{HeaderValue, Method, Request, Response, header};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// GET returns the [`Head`], and PUT takes a [`Commit`].
-pub const CHANNEL: &str = "/coracle/channel";
-/// POST takes a list of files, and returns those that must be uploaded.
-pub const MISSING: &str = "/coracle/channel/missing";
-/// GET and PUT, followed by `SHA256/BYTES`.
-pub const FILES: &str = "/coracle/channel/files/";
-pub const PAUSE: &str = "/coracle/channel/pause";
-pub const RESUME: &str = "/coracle/channel/resume";
-
 /// A large copy in `--hub-channel` takes longer to verify, and is not waited for.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Head {
-    /// `None`: the hub has no channel yet.
-    pub index: Option<Blob>,
-    pub serial: u64,
-    /// The serials of the releases that must stay listed.
-    pub needed: BTreeSet<u64>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Commit {
-    pub index: Blob,
-    /// The index that the publisher has read.
-    pub parent: Option<Blob>,
-}
 
 fn status(code: u16, reason: &'static str, message: String) -> ApiError {
     ApiError {
@@ -81,10 +58,8 @@ impl From<ReplicaError> for ApiError {
     }
 }
 
-impl From<StateError> for ApiError {
-    fn from(error: StateError) -> ApiError {
-        ApiError::unavailable(error.to_string())
-    }
+fn unavailable(error: StateError) -> ApiError {
+    ApiError::unavailable(error.to_string())
 }
 
 fn json(value: &impl Serialize) -> ApiResult<Response<Body>> {
@@ -121,7 +96,9 @@ impl ChannelServer {
             (Method::PUT, _, Some(blob)) => self.upload(&blob, body).await?,
             (Method::PUT, CHANNEL, _) => Box::pin(self.commit(parse(body).await?)).await?,
             (Method::POST, PAUSE, _) => {
-                RolloutState::update(&self.client, |state| state.pause(now)).await?;
+                RolloutState::update(&self.client, |state| state.pause(now))
+                    .await
+                    .map_err(unavailable)?;
             }
             (Method::POST, RESUME, _) => self.resume(now).await?,
             _ => return Err(ApiError::no_resource()),
@@ -133,13 +110,17 @@ impl ChannelServer {
         let sites = self.hub.sites().borrow().clone();
         let sites: Vec<Site> = sites.values().map(|site| Site::clone(site)).collect();
         RolloutState::update(&self.client, |state| state.resume(&sites, now))
-            .await?
+            .await
+            .map_err(unavailable)?
             .map_err(|error| status(409, "Conflict", error.to_string()))
     }
 
     async fn head(&self) -> ApiResult<Head> {
         let _ = timeout(REFRESH_TIMEOUT, self.refresh()).await;
-        let state = RolloutState::fetch(&self.client).await?.unwrap_or_default();
+        let state = RolloutState::fetch(&self.client)
+            .await
+            .map_err(unavailable)?
+            .unwrap_or_default();
         Ok(Head {
             needed: state.needed_serials(),
             serial: state.channel.as_ref().map_or(0, |channel| channel.serial),
@@ -149,7 +130,7 @@ impl ChannelServer {
 
     async fn download(&self, blob: &Blob) -> ApiResult<Response<Body>> {
         self.obtain_to_send(blob).await?;
-        let chunks = self.store.read(blob, 0).await;
+        let chunks = self.store.read(blob, 0);
         let chunks = chunks.map_err(|error| ApiError::internal(format!("{error:#}")))?;
 
         let mut response = Response::new(Body::from_stream(chunks));
@@ -179,7 +160,10 @@ impl ChannelServer {
 
     /// A repeated commit succeeds, because its first answer may have been lost.
     async fn commit(&self, Commit { index, parent }: Commit) -> ApiResult<()> {
-        let state = RolloutState::fetch(&self.client).await?.unwrap_or_default();
+        let state = RolloutState::fetch(&self.client)
+            .await
+            .map_err(unavailable)?
+            .unwrap_or_default();
         if state.index() == Some(&index) {
             return Ok(());
         }
@@ -205,7 +189,9 @@ impl ChannelServer {
             }
             state.index() == Some(&index)
         };
-        let is_current = RolloutState::update(&self.client, swap).await?;
+        let is_current = RolloutState::update(&self.client, swap)
+            .await
+            .map_err(unavailable)?;
         is_current.then_some(()).ok_or_else(conflict)
     }
 

@@ -10,14 +10,12 @@ use crate::pod::state::Sandbox;
 use crate::resources::admit::pod_memory::{Allowance, Part};
 use crate::resources::admit::security::load_profile;
 use crate::spec::build::{ContainerInputs, container_spec, draft};
-use crate::spec::compose;
-use crate::spec::ephemeral;
 use crate::spec::volumes::referenced_by_container;
+use crate::spec::{compose, ephemeral};
 use crate::sync::actions::termination_message::remove_old_files;
 use crate::sync::worker::Worker;
-use crate::volumes::await_attach;
-use crate::volumes::{self, VolumeError};
-use coracle_image::{Image, ImageConfig};
+use crate::volumes::{self, VolumeError, await_attach};
+use coracle_oci::{Image, ImageConfig};
 use coracle_records::compose_control::AWAITS_ATTACH;
 use coracle_runtime::{Mount, RunId, RuntimeError, container_init, logs};
 use k8s_openapi::api::core::v1::Container;
@@ -35,7 +33,10 @@ impl Worker {
         };
         let about = Some((init, name));
         let now_ms = now_ms();
-        if self.awaits_dependencies(name) || !self.is_admitted_by_backups(name, attempt) {
+        if self.awaits_dependencies(name)
+            || self.awaits_copy_pod(name)
+            || !self.is_admitted_by_backups(name, attempt)
+        {
             return;
         }
         let Some(image) = self.intact_image(name, attempt).await else {

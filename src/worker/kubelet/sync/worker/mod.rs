@@ -15,15 +15,14 @@ use crate::pod::report_delay::{awaits_readiness_until, delayed_until};
 use crate::pod::resize::granted_to;
 use crate::pod::state::{PodFailure, PodState, Sandbox, Volumes};
 use crate::pod::status::pod_status;
-use crate::spec::containers;
-use crate::spec::ephemeral;
+use crate::spec::{containers, ephemeral};
 use crate::sync::context::Context;
 use crate::sync::probing::Probes;
 use crate::sync::projections::VolumeUpdates;
 use crate::volumes;
 use coracle_client::back_off::BackOff;
 use coracle_containment::planted;
-use coracle_image::Image;
+use coracle_oci::Image;
 use coracle_records::compose_control::Stop;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use std::collections::BTreeMap;
@@ -254,6 +253,7 @@ impl Worker {
                 let message = verdict.message.clone();
                 self.event(None, Kind::Normal, "DeadlineExceeded", message);
             }
+            Box::pin(self.follow_copy_pod()).await;
             if let Some(until) = self.pause_until_ms {
                 if until > now_ms {
                     wake_ms = Some(until);

@@ -1,24 +1,19 @@
 //! The claim's side of `coracle compose import` and `export`. It runs in a pod with the built-in image, which mounts the whole claim.
 
 use super::claim::{Claim, is_empty, rename};
-use super::{Error, archive, metadata};
+use super::replaced;
+use super::{Error, metadata};
 use crate::volumes::disk;
+use coracle_host::deep_walk::walk;
+use coracle_records::claim_helper::replaced::UNNAMED_VOLUMES;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The helper's step for the pod's main process; after it comes the claim's directory.
-pub const WAIT: &str = "wait-for-import";
-/// The step that reads the archive from standard input; after it come the claim's directory, the path in it, and whether
-/// to replace data. It prints where replaced data is kept.
-pub const RECEIVE: &str = "import";
-/// The step that writes an archive to standard output; after it come the claim's directory and the path in it. It writes
-/// nothing if the path has no data.
-pub const SEND: &str = "export";
-/// The claim's directory for replaced data.
-pub const REPLACED: &str = "replaced";
 /// For the client to begin the transfer, and to get its result.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_mins(1);
+/// A volume with more directories is kept like one with files, because their list is in memory.
+const EMPTY_DIRECTORIES_MAX: usize = 1024;
 
 /// Returns some time after the transfer, so that the pod ends even if its client was killed.
 pub(crate) fn wait(root: &Path) -> Result<(), Error> {
@@ -49,18 +44,26 @@ pub(crate) fn receive(
     let staged = claim.stage()?;
     unpack_whole(input, staged.parent().unwrap_or(root), path)?;
     claim.create_parents(path)?;
+
+    // Otherwise each `down` and `up` would leave a directory behind.
+    let is_dir = existing.as_ref().is_some_and(std::fs::Metadata::is_dir);
+    let is_unnamed = is_dir && path.starts_with(UNNAMED_VOLUMES);
+    let empty_tree = is_unnamed.then(|| only_directories(&target)).flatten();
+    let kept = (has_data && empty_tree.is_none()).then(|| replaced::reserve(&claim, path));
+    let kept = kept.transpose()?;
     claim.sync()?;
 
-    let kept = has_data.then(|| unused_name(&claim)).transpose()?;
     let moved = if let Some(kept) = &kept {
         // The old data must never be in the staging directory, which is discarded after a power cut.
         let kept = claim.create_parents(kept)?;
         rename(&staged, &kept, libc::RENAME_NOREPLACE)
             .and_then(|()| rename(&kept, &target, libc::RENAME_EXCHANGE))
     } else {
-        // Both steps fail if data has appeared meanwhile.
-        existing
-            .map_or(Ok(()), |_| std::fs::remove_dir(&target))
+        // All steps fail if data has appeared meanwhile.
+        let below = empty_tree.iter().flatten().rev();
+        below
+            .chain(existing.map(|_| &target))
+            .try_for_each(std::fs::remove_dir)
             .and_then(|()| rename(&staged, &target, libc::RENAME_NOREPLACE))
     };
     moved.map_err(disk("move the files to", path))?;
@@ -70,7 +73,8 @@ pub(crate) fn receive(
 
 /// Errors name `path`.
 pub(super) fn unpack_whole(input: impl Read, directory: &Path, path: &Path) -> Result<(), Error> {
-    let is_complete = archive::unpack(input, directory).map_err(disk("write", path))?;
+    let is_complete =
+        coracle_tree_archive::unpack(input, directory).map_err(disk("write", path))?;
     is_complete.then_some(()).ok_or(Error::Incomplete)
 }
 
@@ -78,7 +82,7 @@ pub(crate) fn send(root: &Path, path: &Path, output: impl Write) -> Result<(), E
     let claim = Claim::lock(root)?;
     let source = claim.locate(path)?;
     if has_data(&source)? {
-        archive::Tree::scan(&source)?.pack(output)?;
+        coracle_tree_archive::Tree::scan(&source)?.pack(output)?;
     }
     Ok(())
 }
@@ -92,13 +96,15 @@ pub(super) fn has_data(path: &Path) -> Result<bool, Error> {
     })
 }
 
-fn unused_name(claim: &Claim) -> Result<PathBuf, Error> {
-    let mut number = 1_u64;
-    loop {
-        let path = Path::new(REPLACED).join(number.to_string());
-        if metadata(&claim.locate(&path)?)?.is_none() {
-            return Ok(path);
+/// The directories below `root`, parents first. `None`: it has other files, or may have some.
+fn only_directories(root: &Path) -> Option<Vec<PathBuf>> {
+    let mut directories = Vec::new();
+    for entry in walk(root, |_| true) {
+        let entry = entry.ok()?;
+        if !entry.file_type().ok()?.is_dir() || directories.len() >= EMPTY_DIRECTORIES_MAX {
+            return None;
         }
-        number += 1;
+        directories.push(entry.path());
     }
+    Some(directories)
 }

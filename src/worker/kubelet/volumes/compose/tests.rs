@@ -1,7 +1,7 @@
-use super::archive::Tree;
 use super::claim::Permissions;
 use super::seeds::{Source, Sources};
 use super::*;
+use coracle_tree_archive::Tree;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
 use tempfile::TempDir;
@@ -216,7 +216,8 @@ fn only_a_rollback_replaces_a_changed_file_and_keeps_it() {
         write(&root, "project/a", "the service's next");
     }
     let directory = root.path().join(".coracle");
-    let state = crate::host::walk::walk(&directory, |_| true).map(|entry| entry.unwrap().path());
+    let state =
+        coracle_host::deep_walk::walk(&directory, |_| true).map(|entry| entry.unwrap().path());
     let kept: Vec<String> = state
         .filter_map(|path| fs::read_to_string(path).ok())
         .collect();
@@ -314,7 +315,10 @@ fn a_cut_or_torn_import_leaves_nothing() {
     let whole = pack(source.path());
     write(&source, "a", "changed");
     let mut torn = Vec::new();
-    assert!(matches!(tree.pack(&mut torn), Err(Error::SourceChanged(_))));
+    assert!(matches!(
+        tree.pack(&mut torn),
+        Err(coracle_tree_archive::Error::SourceChanged(_))
+    ));
 
     // Two empty blocks follow the last entry.
     let cuts = (0..whole.len() - 1024)
@@ -461,6 +465,71 @@ fn an_export_has_data_or_is_empty() {
     export("project/link/passwd").unwrap_err();
 
     let target = directory(&[]);
-    assert!(archive::unpack(export(VOLUME).unwrap().as_slice(), target.path()).unwrap());
+    assert!(
+        coracle_tree_archive::unpack(export(VOLUME).unwrap().as_slice(), target.path()).unwrap()
+    );
     assert_eq!(read(&target, "content/deep/f"), "1");
+}
+
+/// Gives the service new volumes without a name.
+fn renew(root: &TempDir, service: &str) -> Option<PathBuf> {
+    let stream = pack(directory(&[]).path());
+    let path = Path::new("anonymous").join(service);
+    import::receive(root.path(), &path, true, stream.as_slice()).unwrap()
+}
+
+#[test]
+fn nothing_is_kept_of_empty_volumes_without_a_name() {
+    let root = directory(&[("anonymous/db/data/deep/empty-file", "")]);
+    fs::create_dir_all(root.path().join("anonymous/web/cache/deep")).unwrap();
+
+    assert_eq!(renew(&root, "web"), None);
+    assert!(stat(&root, "anonymous/web/cache").is_none() && stat(&root, "replaced").is_none());
+    assert_eq!(renew(&root, "db"), Some("replaced/1".into()));
+}
+
+#[test]
+fn old_volumes_without_a_name_go_only_with_the_claim() {
+    let root = directory(&[("anonymous/web/v/a", "old"), ("volumes/v/a", "named")]);
+    renew(&root, "web");
+    let other_data = |volumes: &[&str]| {
+        let arguments = [&[down::ONLY_BESIDE_DATA], volumes].concat();
+        match down::delete_volumes(root.path(), &arguments).unwrap() {
+            down::Remainder::Data(path) => Some(path),
+            down::Remainder::Copies(_) => None,
+        }
+    };
+
+    assert_eq!(other_data(&down::ALL_VOLUMES), None);
+    assert_eq!(other_data(&["anonymous/web", VOLUME]), None);
+    assert_eq!(read(&root, "volumes/v/a"), "named");
+
+    assert_eq!(
+        other_data(&["anonymous/db", VOLUME]).unwrap(),
+        "replaced/1/v/a"
+    );
+    write(&root, "project/own", "data");
+    assert_eq!(other_data(&down::ALL_VOLUMES).unwrap(), "project/own");
+    assert_eq!(read(&root, "replaced/1/v/a"), "old");
+}
+
+#[test]
+fn a_reused_number_has_the_origin_of_its_new_data() {
+    let root = directory(&[
+        ("anonymous/web/v/a", "1"),
+        ("volumes/v/a", "2"),
+        ("replaced/10/a", "3"),
+    ]);
+    let listed = || {
+        let found = replaced::list(root.path()).unwrap().into_iter();
+        Vec::from_iter(found.map(|entry| (entry.is_unnamed_volume(), entry.path)))
+    };
+    let unknown = (false, "replaced/10".to_owned());
+
+    renew(&root, "web");
+    assert_eq!(listed(), [(true, "replaced/1".to_owned()), unknown.clone()]);
+
+    down::delete_volumes(root.path(), &["replaced/1"]).unwrap();
+    receive(&root, true, &pack(directory(&[]).path())).unwrap();
+    assert_eq!(listed(), [(false, "replaced/1".to_owned()), unknown]);
 }
