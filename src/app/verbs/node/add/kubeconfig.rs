@@ -53,7 +53,7 @@ pub fn find(client: &ClientArgs) -> Result<Kubeconfig, anyhow::Error> {
     let file = NewFile::choose(
         client.kubeconfig.as_deref(),
         std::env::var_os("KUBECONFIG").as_deref(),
-        std::env::home_dir().as_deref(),
+        coracle_host::home_directory().as_deref(),
     )
     .context("there is no home directory; name a file with --kubeconfig")?;
     file.check_absent()?;
