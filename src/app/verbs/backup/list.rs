@@ -1,5 +1,6 @@
 //! `coracle backup ls`.
 
+use crate::local_node;
 use crate::volume::backup::{ClusterPlace, Place};
 use crate::volume::job::{IMAGE, objects};
 use coracle_kubectl::connect::ClientArgs;
@@ -33,6 +34,11 @@ pub async fn run(args: &ListArgs, client: &ClientArgs) -> Result<(), anyhow::Err
         });
     }
     let place = ClusterPlace::new(&args.place, stored.as_ref())?;
+    let is_on_a_server = !args.place.names_repository() && place.access.repository.starts_with('/');
+    if is_on_a_server {
+        let instead = format!("run it on a server that has {}", place.name());
+        local_node::require("backup ls", &instead)?;
+    }
     let repository = Repository::open(&place.access).await?;
 
     let snapshots = repository.snapshots();

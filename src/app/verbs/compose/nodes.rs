@@ -23,7 +23,8 @@ pub fn addresses(node: &Value) -> impl Iterator<Item = IpAddr> {
 
 /// The node on whose board this command runs: the one of the data directory, or else one whose address is this host's.
 pub fn this_board(nodes: &[Value], data_dir: &Path) -> Option<String> {
-    let named = local_node::name(data_dir);
+    // A laptop may have the address of a node in another network.
+    let named = local_node::get()?.name(data_dir);
     let has_own_address = |node: &&Value| {
         addresses(node)
             .any(|address| !address.is_loopback() && UdpSocket::bind((address, 0)).is_ok())
