@@ -20,8 +20,28 @@ pub struct Replaced {
 }
 
 impl Replaced {
+    /// Whether it has all such volumes of a service, from before they started afresh. An import replaces only a part of them.
     pub fn is_unnamed_volume(&self) -> bool {
         let origin = self.origin.as_ref();
-        origin.is_some_and(|origin| Path::new(origin).starts_with(UNNAMED_VOLUMES))
+        origin.is_some_and(|origin| Path::new(origin).parent() == Some(Path::new(UNNAMED_VOLUMES)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_an_import_has_replaced_is_no_old_volume() {
+        let origins = ["anonymous/web", "anonymous/web/cache", "volumes/db"];
+        let found = origins.map(|origin| {
+            let entry = Replaced {
+                path: String::new(),
+                origin: Some(origin.to_owned()),
+                bytes: 0,
+            };
+            entry.is_unnamed_volume()
+        });
+        assert_eq!(found, [true, false, false]);
     }
 }

@@ -21,6 +21,11 @@ pub(crate) fn delete_volumes(root: &Path, paths: &[&str]) -> Result<Remainder, E
         return Ok(copies);
     }
 
+    // A record must not outlive its data, because earlier releases reuse its number without writing one.
+    for path in paths {
+        replaced::forget_origin(&claim, Path::new(path))?;
+    }
+
     // A removal has many steps, and no service may find a part of a volume.
     let staged = claim.stage()?;
     for (index, path) in paths.iter().enumerate() {

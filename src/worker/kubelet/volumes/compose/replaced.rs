@@ -37,6 +37,15 @@ pub(super) fn reserve(claim: &Claim, origin: &Path) -> Result<PathBuf, Error> {
     Ok(kept)
 }
 
+/// Does nothing unless `path` is an entry of [`REPLACED`].
+pub(super) fn forget_origin(claim: &Claim, path: &Path) -> Result<(), Error> {
+    if path.parent() == Some(Path::new(REPLACED)) {
+        let record = claim.locate(&origin_record(path))?;
+        if_found(fs::remove_file(&record)).map_err(disk("remove", &record))?;
+    }
+    Ok(())
+}
+
 /// The path in the claim of each entry, in the order of their numbers, with its former path.
 pub(super) fn origins(claim: &Claim) -> Result<Vec<(PathBuf, Option<PathBuf>)>, Error> {
     let directory = claim.locate(Path::new(REPLACED))?;

@@ -530,6 +530,14 @@ fn a_reused_number_has_the_origin_of_its_new_data() {
     renew(&root, "web");
     assert_eq!(listed(), [(true, "replaced/1".to_owned()), unknown.clone()]);
 
+    // As an earlier release would take the number.
+    down::delete_volumes(root.path(), &["replaced/1"]).unwrap();
+    std::fs::create_dir(root.path().join("replaced/1")).unwrap();
+    assert_eq!(
+        listed(),
+        [(false, "replaced/1".to_owned()), unknown.clone()]
+    );
+
     down::delete_volumes(root.path(), &["replaced/1"]).unwrap();
     receive(&root, true, &pack(directory(&[]).path())).unwrap();
     assert_eq!(listed(), [(false, "replaced/1".to_owned()), unknown]);
