@@ -237,6 +237,8 @@ write_options() {
 
   mkdir -p ${OPTIONS_FILE%/*}
   others=$([ ! -e $OPTIONS_FILE ] || sed '/^CORACLE_OPTIONS=/d; /^CORACLE_TOKEN=/d' $OPTIONS_FILE)
+  # A witness has no --role, so this board was one before its reset.
+  [ -z "$(value_of --role "$flags")" ] || others=$(printf '%s\n' "$others" | sed '/^CORACLE_COMMAND=/d')
   (umask 077 && printf '%s\nCORACLE_OPTIONS="%s"\nCORACLE_TOKEN=%s\n' "$others" "$flags" "$token" > $OPTIONS_FILE.new)
   sync
   mv $OPTIONS_FILE.new $OPTIONS_FILE

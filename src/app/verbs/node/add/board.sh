@@ -10,6 +10,7 @@ PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin
 FILES_PREFIX=/var/cache/coracle-add
 # Names the cluster to which this board is being added, so that a later run finishes an interrupted one.
 UNFINISHED=/var/cache/coracle-add.unfinished
+UNFINISHED_MINUTES=1440
 INSTALL_LOCK=/run/coracle-install.lock
 INSTALL_LOCK_SECONDS=900
 
@@ -62,6 +63,8 @@ do_inspect() {
   answer package "$(printf '%s\n' "$found" | sed -n 's/^package=//p')"
   answer other-kubelet "$(process_named 'k3s|k3s-server|k3s-agent|k0s|kubelet|kubelite')"
   if is_node_started; then answer started; fi
+  # The user may have finished it by hand, and then the board is in use.
+  [ ! -e $UNFINISHED ] || find $UNFINISHED -mmin +$UNFINISHED_MINUTES -exec rm {} +
   answer_file unfinished $UNFINISHED
   answer_file boot-id /proc/sys/kernel/random/boot_id
   do_identify
@@ -110,8 +113,10 @@ do_reboot() {
 main() {
   trap 'rm -rf "$files"' EXIT
   trap 'exit 1' HUP INT PIPE TERM
-  # A power cut leaves the files of a run behind.
-  rm -rf $FILES_PREFIX-*
+  # A power cut leaves the files of a run behind. An interrupted run may still need its own.
+  for old in "$FILES_PREFIX"-*; do
+    if [ "$old" = "$files" ] || [ ! -d "/proc/${old##*-}" ]; then rm -rf "$old"; fi
+  done
   (umask 077 && mkdir -p "$files")
   answer 'done'
 
