@@ -119,21 +119,39 @@ pub fn warn_of_line_ends(context: &Context, mount: &Mount, tree: &FileTree) {
     ));
 }
 
+/// Docker Desktop lets any user of a container write to a bind. A copy in the claim needs an owner for that.
+pub fn assign_copy(mount: &Mount, tree: &mut FileTree, container: &Container) {
+    if mount.entry.project().system == System::Linux {
+        return;
+    }
+    let Some(uid) = security_id(container, "runAsUser") else {
+        return assign_private_files(mount, tree, container);
+    };
+
+    let gid = security_id(container, "runAsGroup").unwrap_or_default();
+    for entry in tree.0.values_mut() {
+        entry.metadata.uid = uid;
+        entry.metadata.gid = gid;
+    }
+}
+
+fn security_id(container: &Container, field: &str) -> Option<u32> {
+    let id = container.spec.field(["securityContext", field]).as_u64()?;
+    id.try_into().ok()
+}
+
 /// Docker Desktop lets any user of a container read a Mac's private file. A read-only copy needs an owner for that.
 pub fn assign_private_files(mount: &Mount, tree: &mut FileTree, container: &Container) {
     if mount.entry.project().system != System::MacOs {
         return;
     }
 
-    let user = container
-        .spec
-        .field(["securityContext", "runAsUser"])
-        .as_u64();
+    let user = security_id(container, "runAsUser");
     let private = tree.0.iter_mut().filter(|(_, entry)| {
         entry.metadata.kind == FileKind::File && entry.metadata.mode & READABLE_BY_ALL == 0
     });
     for (path, file) in private {
-        let Some(uid) = user.and_then(|uid| uid.try_into().ok()) else {
+        let Some(uid) = user else {
             return mount.entry.warn(format!(
                 "only root can read {}, because its mode is {:04o} and a Mac's owners are not sent; \
                  a numeric `user` of the service gets the file",

@@ -280,3 +280,15 @@ fn windows_has_its_own_rules_for_variables() {
     let error = with_files("compose.yaml:conf/more.yaml", "").unwrap_err();
     assert!(error.message.contains("`;` separates"), "{error}");
 }
+
+#[test]
+fn a_writable_copy_belongs_to_the_user_of_its_service() {
+    for (system, is_assigned) in [(MacOs, true), (Windows, true), (Linux, false)] {
+        let text = "user: '1234:5678', volumes: ['./conf:/c']";
+        let objects = format!("{:?}", Computer::new(system).translate(text).unwrap());
+        let has_owner = objects
+            .replace('\\', "")
+            .contains(r#""uid":1234,"gid":5678"#);
+        assert_eq!(has_owner, is_assigned, "{system}: {objects}");
+    }
+}

@@ -130,6 +130,7 @@ fn provide(
                     laptop::assign_private_files(mount, &mut tree, container);
                     return Some(read_only_files(mount, tree, pod));
                 }
+                laptop::assign_copy(mount, &mut tree, container);
                 container
                     .options
                     .seeds
