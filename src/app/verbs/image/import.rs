@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use tokio_util::io::ReaderStream;
 
 /// A node that may get the upload.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Candidate {
     name: String,
     /// Empty if it is not known.
@@ -49,40 +49,46 @@ pub async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// The named node, or else the one on this host, or else all, with the ready ones first.
+/// The named node, or else the one on this host, or else the ready ones, or else all.
 async fn candidates(
     client: &Client,
     named: Option<&str>,
     here: Option<&str>,
 ) -> Result<Vec<Candidate>, anyhow::Error> {
-    let mut nodes = match client.list::<Node>(None, &ListParams::default()).await {
+    let nodes = match client.list::<Node>(None, &ListParams::default()).await {
         // The right to import does not include that to list nodes.
         Err(error) if named.is_some() && error.code() == Some(403) => Vec::new(),
         list => list?.0,
     };
-    nodes.sort_by_key(|node| !is_ready(node));
-    let all: Vec<Candidate> = nodes.into_iter().map(Candidate::of).collect();
+    let is_any_ready = nodes.iter().any(is_ready);
 
     // The kubeconfig may be for a different cluster than that of this host's node.
-    let chosen = all
+    let wanted = named.or(here);
+    let chosen = nodes
         .iter()
-        .find(|node| Some(node.name.as_str()) == named.or(here));
+        .find(|node| node.metadata.name.as_deref() == wanted);
     Ok(match (chosen, named) {
-        (Some(node), _) => vec![node.clone()],
+        (Some(node), _) => vec![Candidate::of(node)],
         (None, Some(name)) => vec![Candidate {
             name: name.to_owned(),
             architecture: String::new(),
         }],
-        (None, None) => all,
+        (None, None) => {
+            let usable = nodes.iter().filter(|node| is_ready(node) || !is_any_ready);
+            usable.map(Candidate::of).collect()
+        }
     })
 }
 
 impl Candidate {
-    fn of(node: Node) -> Candidate {
-        let system = node.status.and_then(|status| status.node_info);
+    fn of(node: &Node) -> Candidate {
+        let system = node
+            .status
+            .as_ref()
+            .and_then(|status| status.node_info.as_ref());
         Candidate {
-            name: node.metadata.name.unwrap_or_default(),
-            architecture: system.map_or_default(|system| system.architecture),
+            name: node.metadata.name.clone().unwrap_or_default(),
+            architecture: system.map_or_default(|system| system.architecture.clone()),
         }
     }
 }
@@ -120,7 +126,11 @@ async fn import(
         body,
     )?;
     let response = client.request(request).await?;
-    progress::follow(Lines::new(response.into_body())).await
+    let imported = progress::follow(Lines::new(response.into_body())).await;
+    if candidates.len() > 1 {
+        return imported.with_context(|| format!("on node {node} (--node chooses another)"));
+    }
+    imported
 }
 
 /// `None` is standard input. The client keeps a pipe's content in a file, to read it twice; a board has no room for that.
