@@ -21,17 +21,13 @@ use admin::{
     configure, demo, doctor, hello, move_data, net, profile, ps, recover, report, reset, restore,
     secrets_key, snapshot, upgrade, witness,
 };
-use clap::error::ErrorKind;
 use clap::{FromArgMatches, Parser, Subcommand};
-use coracle_kubectl::print::object_format::FormatError;
-use coracle_kubectl::print::output;
 use coracle_kubectl::{Outcome, connect, error, terminal};
 use coracle_runtime::container_init;
 use coracle_upgrade::cluster::STEP_VERB;
 use coracle_upgrade::stamp::Stamp;
 use coracle_verbs::command_line::{answer_unparsed, client_verb, exit_code};
-use coracle_verbs::global_flags::{self, check};
-use coracle_verbs::{local_node, switches};
+use coracle_verbs::{global_flags, local_node, switches};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -172,7 +168,7 @@ fn parse_and_dispatch(line: Vec<OsString>, status_file: Option<&StatusFile>) -> 
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     match parsed {
         Ok((cli, matches)) => {
-            check(&matches)?;
+            global_flags::check(&matches)?;
             // A node runs inside `dispatch`.
             drop(matches);
             cli.secrets_key.apply();

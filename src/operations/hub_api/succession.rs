@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// With these two limits, a [`Succession`] fits into one frame.
 pub const FORMER_KEYS_MAX: usize = 100;
-pub(super) const SIGNATURES_MAX: usize = 16;
+pub const SIGNATURES_MAX: usize = 16;
 
 /// Keys are given by their fingerprints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

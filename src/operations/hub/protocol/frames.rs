@@ -55,6 +55,8 @@ async fn read_bytes(input: &mut (dyn AsyncRead + Send + Unpin)) -> Result<Vec<u8
 mod tests {
     use super::*;
     use crate::protocol::{Hello, Origin, SiteMessage, StreamKind};
+    use coracle_channel::SigningKey;
+    use coracle_hub_api::succession::{FORMER_KEYS_MAX, SIGNATURES_MAX, Statement, Succession};
     use futures::FutureExt;
     use proptest::prelude::*;
     use serde_json::json;
@@ -74,6 +76,19 @@ mod tests {
             decode::<StreamKind>(&encode(&"Shell").unwrap()).unwrap(),
             StreamKind::Unknown
         );
+    }
+
+    #[test]
+    fn the_largest_succession_fits_a_frame() {
+        let statement = Statement {
+            serial: u64::MAX,
+            key: "a".repeat(52),
+            replaces: (0..FORMER_KEYS_MAX)
+                .map(|number| format!("{number:052}"))
+                .collect(),
+        };
+        let keys = [1; SIGNATURES_MAX].map(|seed| SigningKey::from_seed(&[seed; 32]).unwrap());
+        assert!(encode(&Succession::sign(&statement, &keys).unwrap()).is_ok());
     }
 
     #[test]
