@@ -3,7 +3,7 @@
 use crate::archives::{Form, Layer, Oci, arch, busybox_layers, compressed, one_layer};
 use crate::store::{EXECUTABLE, Mounted, ProgressRecorder, Store, attribute, names};
 use coracle_oci::ImageError;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::process::Command;
 
 #[test]
