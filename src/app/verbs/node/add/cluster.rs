@@ -85,7 +85,8 @@ fn delay(node: Option<&Node>, boot: Boot<'_>) -> Option<Delay> {
         .flatten()
         .find(|condition| condition.type_ == "Ready");
     let message = ready.and_then(|condition| condition.message.clone());
-    (!is_ready(node)).then(|| Delay::NotReady(message.unwrap_or_default()))
+    let message = message.unwrap_or_else(|| "it is still starting".to_owned());
+    (!is_ready(node)).then_some(Delay::NotReady(message))
 }
 
 /// Prints each new reason for a delay.
