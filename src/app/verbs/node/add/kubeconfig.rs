@@ -47,7 +47,7 @@ pub fn find(client: &ClientArgs) -> Result<Kubeconfig, anyhow::Error> {
         }
         Err(KubeconfigError::None(_)) => {}
         Err(_) if is_named_file_absent == Some(true) => {}
-        Err(error) => anyhow::bail!("{error}. {NEW_CLUSTER_HINT}"),
+        Err(error) => anyhow::bail!("{error}\n{NEW_CLUSTER_HINT}"),
     }
 
     let file = NewFile::choose(

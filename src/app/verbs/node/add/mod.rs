@@ -145,7 +145,7 @@ async fn prepare(
         (Kubeconfig::Existing { server, .. }, Plan::Join(role)) => {
             let servers = cluster::server_addresses(&client.connect()?.client).await;
             let servers = servers.map_err(|cause| {
-                anyhow!("it cannot join the kubeconfig's cluster at {server}: {cause:#}. {NEW_CLUSTER_HINT}")
+                anyhow!("it cannot join the kubeconfig's cluster at {server}: {cause:#}\n{NEW_CLUSTER_HINT}")
             })?;
             eprintln!(
                 "{host} joins the cluster at {server} with the role {}",
