@@ -102,17 +102,19 @@ first_board() {
 }
 
 second_board() {
-  local token
   add stranger "$URL" --role agent -- --node-label room=barn || failed "the second board was not added"
   says Rebooting
   [ "$(grep -c "continue connecting\|'s password:\|password for pi" "$work/screen")" = 3 ] || failed "ssh and sudo did not ask once each"
   is_ready 2 raspberrypi-000002
   coracle get nodes -l 'room=barn,!node-role.kubernetes.io/control-plane' | grep 000002 || failed "the flags have not arrived"
   passed "the second board has joined from a URL, with a new host key and two passwords"
+}
 
+token_is_gone() {
+  local token
   token=$(on 2 'sed -n "s/^CORACLE_TOKEN=.*\.//p" /etc/coracle/options' | grep .) || failed "the board has no token"
   ! grep -F "$token" "$work/screens" || failed "the token was shown"
-  must 2 "journalctl > /run/log; grep -q 'COMMAND=.*coracle' /run/log; ! grep -rF $token /run/log /var/log /home /root"
+  must 2 "journalctl > /root/journal; grep -q 'COMMAND=.*coracle' /root/journal; ! grep -rF $token /var/log /home /root"
   coracle get secrets -n kube-system -o name > "$work/secrets"
   ! grep join-token "$work/secrets" || failed "the token was not revoked"
   passed "the token is revoked, and in no log"
@@ -122,6 +124,7 @@ repeats() {
   cp ~/.kube/config "$work/saved"
   unchanged 1 add pi1 "$work/dist"
   unchanged 2 add pi2 "$work/dist" --role agent -- --node-label room=barn
+  ! grep -F $PASSWORD "$work/screen" || failed "the password was shown"
   passed "a repeat changes nothing"
 }
 
@@ -151,6 +154,7 @@ start_boards
 refusals_on_blank_boards
 first_board
 second_board
+token_is_gone
 repeats
 other_clusters
 after_a_reset

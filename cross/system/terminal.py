@@ -8,9 +8,20 @@ import os
 import pty
 import re
 import sys
+import termios
+import time
 
 PROMPT = re.compile(rb"(\[sudo\] password for \S+|'s password): $")
 HOST_KEY_QUESTION = re.compile(rb"continue connecting \(yes/no.*\)\? $")
+
+ECHO_SECONDS_MAX = 10
+
+
+def await_hidden_input(terminal: int) -> None:
+    """A program may print its prompt first, and switch the echo off afterwards."""
+    deadline = time.monotonic() + ECHO_SECONDS_MAX
+    while termios.tcgetattr(terminal)[3] & termios.ECHO and time.monotonic() < deadline:
+        time.sleep(0.01)
 
 
 def main() -> None:
@@ -22,6 +33,7 @@ def main() -> None:
         output = os.read(terminal, 4096)
         last_line = (last_line + output).rpartition(b"\n")[2]
         if PROMPT.search(last_line):
+            await_hidden_input(terminal)
             os.write(terminal, f"{password}\n".encode())
             last_line = b""
         elif HOST_KEY_QUESTION.search(last_line):
