@@ -272,10 +272,10 @@ start_service() {
 # The node's last error, or else the end of its log.
 last_error() {
   case $init in
-    systemd) journalctl --quiet --unit coracle --since "@$started" --lines 100 --output cat ;;
-    openrc) tail -n 100 /var/log/coracle.log ;;
-  esac > $WORK/log || true
-  grep '^error: ' $WORK/log | tail -n 1 | grep . || tail -n 5 $WORK/log
+    systemd) log=$(journalctl --quiet --unit coracle --since "@$started" --lines 100 --output cat) ;;
+    openrc) log=$(tail -n 100 /var/log/coracle.log) ;;
+  esac || true
+  printf '%s\n' "$log" | grep '^error: ' | tail -n 1 | grep . || printf '%s\n' "$log" | tail -n 5
 }
 
 # Not the wall clock, which jumps when a board first learns the time.
@@ -318,7 +318,7 @@ describe_state() {
 finish() {
   code=$?
   set +e
-  [ $stage = checking ] || rm -rf $WORK
+  case $stage in downloading | installing) rm -rf $WORK ;; esac
   [ $needs_reboot = no ] || say "reboot now to enable the memory cgroup: sudo reboot"
   [ $code != 0 ] || return
 
@@ -367,6 +367,11 @@ main() {
 
   started=$(date +%s)
   start_service
+
+  # The wait may outlast a lost SSH session, and must not hold up a run with better flags.
+  rm -rf $WORK
+  stage=waiting
+  exec 9>&-
   [ $unattended = yes ] || [ "$(setting CORACLE_COMMAND)" = witness ] || await_node
 }
 

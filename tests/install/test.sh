@@ -146,8 +146,13 @@ test_refused_join() {
   program on-up true
   echo "error: the token has expired" > journal
   CORACLE_START_SECONDS=0 fails "the token has expired" --join 192.0.2.1 --token K1
+
+  # This run keeps waiting, as after a lost SSH session.
+  sh dist/install.sh --join 192.0.2.1 --token K1 > waiting 2>&1 &
+  timeout 60 sh -c 'until grep -q "has expired" waiting; do sleep 0.1; done'
   rm on-up
   succeeds --join 192.0.2.1 --token K2
+  wait $!
   grep -qx CORACLE_TOKEN=K2 /etc/coracle/options
 }
 
