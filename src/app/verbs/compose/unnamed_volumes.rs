@@ -18,8 +18,6 @@ use coracle_tree_archive::Tree;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 
 /// The Compose services that `down` or `rm` has removed, and whose volumes without a name the next `up` moves aside, as JSON.
 /// - On: PersistentVolumeClaim
@@ -159,9 +157,8 @@ pub async fn renew(deployed: &Deployed, container: &Container) -> Result<(), any
 
 /// Imports an empty directory in place of the volumes, which keeps their data as any replacing import does, unless they are empty.
 async fn set_aside(deployed: &Deployed, service: &str) -> Result<(), anyhow::Error> {
-    let empty = tempfile::Builder::new()
-        .permissions(Permissions::from_mode(0o755))
-        .tempdir()?;
+    let empty = tempfile::tempdir()?;
+    coracle_paths::set_mode(empty.path(), 0o755)?;
     let transfer = Transfer::Send(Tree::scan(empty.path())?);
     let step = [RECEIVE, MOUNT_PATH, &anonymous_directory(service), "true"];
 
