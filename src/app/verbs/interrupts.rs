@@ -1,6 +1,7 @@
 //! Ctrl-C, for a command that has to clean up first.
 
 use super::compose::INTERRUPTED;
+use coracle_host::signals::ctrl_c;
 use std::sync::OnceLock;
 use tokio::sync::watch;
 
@@ -10,7 +11,7 @@ pub struct Interrupts(watch::Receiver<()>);
 impl Interrupts {
     pub fn listen() -> std::io::Result<Interrupts> {
         static SENDER: OnceLock<watch::Sender<()>> = OnceLock::new();
-        let mut signals = coracle_host::signals::ctrl_c()?;
+        let mut signals = ctrl_c()?;
         let sender = SENDER.get_or_init(|| {
             // Tokio keeps its handler for good, so this also ends the command once nobody listens.
             let sender = watch::Sender::new(());

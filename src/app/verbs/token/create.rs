@@ -5,7 +5,7 @@ use crate::local_node;
 use anyhow::Context;
 use coracle_client::{Client, DeleteParams};
 use coracle_kubectl::Outcome;
-use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_object::duration::parse_non_negative_ms;
 use coracle_object::json_fields::integer;
 use coracle_records::join_token::text::Token;
@@ -76,17 +76,39 @@ impl CreateArgs {
 }
 
 pub async fn run(args: CreateArgs, client: ClientArgs) -> Outcome {
-    let now = Timestamp::now();
     if let Some(path) = &args.seed {
         let here = local_node::require(
             "token create --seed",
             "run it on any Linux computer that has Coracle's package",
         )?;
-        let token = here.add_to_seed(path, &|authority| args.generate(authority, now))?;
+        let token = here.add_to_seed(path, &|authority| {
+            args.generate(authority, Timestamp::now())
+        })?;
         println!("{token}");
         return Ok(ExitCode::SUCCESS);
     }
-    let session = client.connect()?;
+    println!("{}", create(&client.connect()?, &args).await?);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A token that admits one node, within an hour.
+pub async fn create_for_one_node(
+    session: &Session,
+    role: &str,
+    description: String,
+) -> Result<String, anyhow::Error> {
+    let args = CreateArgs {
+        ttl: SignedDuration::from_hours(1),
+        uses: Some(1),
+        role: role.to_owned(),
+        description,
+        seed: None,
+    };
+    Ok(create(session, &args).await?.to_string())
+}
+
+async fn create(session: &Session, args: &CreateArgs) -> Result<Token, anyhow::Error> {
+    let now = Timestamp::now();
     let authority = session.certificate_authority.as_deref().context(
         "the kubeconfig has no certificate authority, which a token needs; use the kubeconfig from `coracle kubeconfig` on a server",
     )?;
@@ -103,9 +125,8 @@ pub async fn run(args: CreateArgs, client: ClientArgs) -> Outcome {
         .client
         .create(Some(NAMESPACE), &stored.write(None))
         .await?;
-    println!("{token}");
     delete_expired(&session.client, now.min(of_servers)).await;
-    Ok(ExitCode::SUCCESS)
+    Ok(token)
 }
 
 /// The time by which servers judge tokens. `None`: the user may not ask.
@@ -130,7 +151,7 @@ fn authority_fingerprint(pem: &[u8]) -> Result<[u8; 32], anyhow::Error> {
 
 /// Deletes expired tokens.
 async fn delete_expired(client: &Client, now: Timestamp) {
-    // The new token is already printed, so errors are ignored; the next call tries again.
+    // The new token exists already, so errors are ignored; the next call tries again.
     let tokens = tokens(client).await.unwrap_or_default();
     for old in tokens.iter().filter(|token| token.is_expired(now)) {
         let name = JoinToken::secret_name(&old.id);

@@ -4,6 +4,7 @@ use super::claim::{Claim, STATE};
 use super::replaced;
 use super::{Error, seeds};
 use crate::volumes::{disk, if_found};
+use coracle_host::deep_walk::walk;
 use coracle_records::claim_helper::down::{ONLY_BESIDE_DATA, Remainder};
 use coracle_records::claim_helper::replaced::UNNAMED_VOLUMES;
 use std::collections::BTreeSet;
@@ -18,6 +19,11 @@ pub(crate) fn delete_volumes(root: &Path, paths: &[&str]) -> Result<Remainder, E
     };
     if is_conditional && let copies @ Remainder::Copies(_) = remainder(&claim, root, paths)? {
         return Ok(copies);
+    }
+
+    // A record must not outlive its data, because earlier releases reuse its number without writing one.
+    for path in paths {
+        replaced::forget_origin(&claim, Path::new(path))?;
     }
 
     // A removal has many steps, and no service may find a part of a volume.
