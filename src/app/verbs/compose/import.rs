@@ -14,7 +14,6 @@ use coracle_compose::translate::{Storage, StorageSource, storage};
 use coracle_kubectl::Outcome;
 use coracle_object::json_fields::{integer, list, text};
 use coracle_paths::posix;
-use coracle_paths::posix;
 use coracle_records::claim_helper::import::RECEIVE;
 use coracle_records::compose::{CLAIM, anonymous_volume};
 use std::path::{Path, PathBuf};
