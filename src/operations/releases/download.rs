@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn only_large_files_need_the_reserve() {
         assert_eq!(needed_bytes(100, 1000), 2100);
-        assert!(needed_bytes(100, 2 << 20) > SPARE_BYTES);
+        assert!(needed_bytes(100, 2 << 20) > spare_bytes(u64::MAX));
     }
 
     #[tokio::test]
