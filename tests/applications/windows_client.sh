@@ -101,15 +101,10 @@ END
   windows wait --for=condition=Ready pod/greeter --timeout 120s
   eventually 30 says grüezi windows logs greeter
 
-  # A reader that has seen enough ends the command.
-  local code=0
-  windows logs --follow greeter | head -n 1 || code=$?
-  [ "$code" = 141 ] || fail "logs has ended with $code after its pipe was closed"
-
   head -c 1M /dev/urandom > random
   windows exec -i greeter -- /bin/sh -c cat < random > echoed
   cmp random echoed
-  code=0
+  local code=0
   windows exec greeter -- /bin/sh -c 'exit 7' || code=$?
   [ "$code" = 7 ] || fail "exec has ended with $code"
 
@@ -123,6 +118,13 @@ END
   windows get pod greeter -o yaml | sed 's/colour: red/colour: blue/; s/$/\r/' > 'edited pod.yaml'
   windows 'KUBE_EDITOR=copy /y "edited pod.yaml"' edit pod greeter
   says colour=blue kubectl get pod greeter --show-labels
+}
+
+closed_pipe() {
+  # A reader that has seen enough ends the command.
+  local code=0
+  windows logs --follow greeter | head -n 1 || code=$?
+  [ "$code" = 141 ] || fail "logs has ended with $code after its pipe was closed"
 }
 
 write_project() {
@@ -174,6 +176,11 @@ backup() {
   [[ -n $(find exported -name mark) && -z $(find exported -name later -not -path '*/.*') ]] || fail "the claim has $(find exported)"
 }
 
+private_key() {
+  # Wine shows the access of one account as that of owner and group.
+  [[ $(stat --format %a shop.key) = ??0 ]] || fail "others may read the signing key"
+}
+
 # The checksums of a release's files. The rest of the index has the time.
 content_of() { jq '.index.text | fromjson | .releases[0].files' "$1/channel.json"; }
 
@@ -201,10 +208,9 @@ push() {
 prepare
 write_project
 public_key=$(windows release keygen shop.key)
-[ "$(stat --format %a shop.key | cut -c 2-)" = 00 ] || fail "others may read the signing key"
 
 stages=("${@:4}")
-[ ${#stages[@]} -gt 0 ] || stages=(kubeconfigs pods compose backup same_release push)
+[ ${#stages[@]} -gt 0 ] || stages=(private_key kubeconfigs pods closed_pipe compose backup same_release push)
 for stage in "${stages[@]}"; do
   "$stage"
   echo "ok after $SECONDS s: $stage"
