@@ -7,12 +7,13 @@ use std::os::windows::ffi::OsStrExt;
 use std::os::windows::fs::OpenOptionsExt;
 use std::os::windows::io::AsRawHandle;
 use std::path::Path;
-use std::ptr::{null, null_mut, without_provenance_mut};
-use windows_sys::Win32::Foundation::{ERROR_SHARING_VIOLATION, ERROR_SUCCESS, HANDLE};
-use windows_sys::Win32::Security::Authorization::{SE_FILE_OBJECT, SetSecurityInfo};
+use std::ptr::{null_mut, without_provenance_mut};
+use windows_sys::Win32::Foundation::{ERROR_SHARING_VIOLATION, FALSE, HANDLE, TRUE};
 use windows_sys::Win32::Security::{
     ACL, ACL_REVISION, AddAccessAllowedAce, DACL_SECURITY_INFORMATION, GetTokenInformation,
-    InitializeAcl, PROTECTED_DACL_SECURITY_INFORMATION, TOKEN_USER, TokenUser,
+    InitializeAcl, InitializeSecurityDescriptor, SE_DACL_PROTECTED, SECURITY_DESCRIPTOR,
+    SetKernelObjectSecurity, SetSecurityDescriptorControl, SetSecurityDescriptorDacl, TOKEN_USER,
+    TokenUser,
 };
 use windows_sys::Win32::Storage::FileSystem::{
     FILE_ALL_ACCESS, FILE_FLAG_DELETE_ON_CLOSE, FILE_GENERIC_WRITE, FILE_READ_ATTRIBUTES,
@@ -27,6 +28,8 @@ pub use tokio::signal::windows::{
 
 /// `GetCurrentProcessToken()`, which is an inline function of the SDK.
 const PROCESS_TOKEN: HANDLE = without_provenance_mut(-4_isize as usize);
+
+const SECURITY_DESCRIPTOR_REVISION: u32 = 1;
 
 /// Aligned space for a security identifier, which has at most 68 bytes, and the headers before it.
 type SidBuffer = [u64; 16];
@@ -46,16 +49,18 @@ pub fn open_private(options: &mut OpenOptions, path: &Path) -> io::Result<File> 
     Ok(file)
 }
 
-/// Replaces the file's access control list by one entry for this process's user.
+/// Replaces the file's access control list by one entry for this process's user, and ends its inheritance.
 fn restrict_to_user(file: &File) -> io::Result<()> {
     let mut user_buffer = SidBuffer::default();
     let mut list_buffer = SidBuffer::default();
     let user = user_buffer.as_mut_ptr().cast::<TOKEN_USER>();
     let list = list_buffer.as_mut_ptr().cast::<ACL>();
+    let mut descriptor = SECURITY_DESCRIPTOR::default();
+    let descriptor = (&raw mut descriptor).cast();
     let mut length = 0;
 
-    // SAFETY: both buffers are aligned, have the stated size and outlive the calls. Each is read only after it is filled.
-    let status = unsafe {
+    // SAFETY: all buffers are aligned, have the stated size and outlive the calls. Each is read only after it is filled.
+    unsafe {
         check(GetTokenInformation(
             PROCESS_TOKEN,
             TokenUser,
@@ -71,20 +76,21 @@ fn restrict_to_user(file: &File) -> io::Result<()> {
             (*user).User.Sid,
         ))?;
 
-        let parts = DACL_SECURITY_INFORMATION | PROTECTED_DACL_SECURITY_INFORMATION;
-        SetSecurityInfo(
+        check(InitializeSecurityDescriptor(
+            descriptor,
+            SECURITY_DESCRIPTOR_REVISION,
+        ))?;
+        check(SetSecurityDescriptorDacl(descriptor, TRUE, list, FALSE))?;
+        check(SetSecurityDescriptorControl(
+            descriptor,
+            SE_DACL_PROTECTED,
+            SE_DACL_PROTECTED,
+        ))?;
+        check(SetKernelObjectSecurity(
             file.as_raw_handle(),
-            SE_FILE_OBJECT,
-            parts,
-            null_mut(),
-            null_mut(),
-            list,
-            null(),
-        )
-    };
-    match status {
-        ERROR_SUCCESS => Ok(()),
-        code => Err(io::Error::from_raw_os_error(code as i32)),
+            DACL_SECURITY_INFORMATION,
+            descriptor,
+        ))
     }
 }
 
