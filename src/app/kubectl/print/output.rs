@@ -9,6 +9,7 @@ use anyhow::Context;
 use parking_lot::Mutex;
 use std::fmt::Arguments;
 use std::io::{self, ErrorKind, Write};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 static FAILURE: Mutex<Option<io::Error>> = Mutex::new(None);
 
@@ -20,6 +21,18 @@ pub fn write(text: Arguments<'_>) {
 /// Writes raw bytes to standard output.
 pub fn write_bytes(bytes: &[u8]) {
     record_failure(|output| output.write_all(bytes));
+}
+
+/// Writes and flushes a piece of a container's output.
+pub async fn write_through(output: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    let written = async {
+        output.write_all(bytes).await?;
+        output.flush().await
+    };
+    let written = written.await;
+    #[cfg(windows)]
+    let written = written.inspect_err(crate::terminal::end_if_output_is_closed);
+    written
 }
 
 /// Writes text to standard error. Failures are ignored, because there is nowhere to report them.

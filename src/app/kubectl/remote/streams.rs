@@ -1,12 +1,13 @@
 //! Copies data between local streams and a container until the session ends.
 
 use super::{SessionResult, Socket};
+use crate::print::output::write_through;
 use crate::terminal::{self, RawMode, Resizes};
 use anyhow::Context;
 use bytes::BytesMut;
 use coracle_streaming::channel::{self, CHUNK_BYTES, Input, Output};
 use futures::{SinkExt, StreamExt};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
@@ -51,14 +52,8 @@ pub async fn copy_streams(
                 continue;
             };
             match channel::read_output(&bytes) {
-                Some((Output::Stdout, bytes)) => {
-                    stdout.write_all(&bytes).await?;
-                    stdout.flush().await?;
-                }
-                Some((Output::Stderr, bytes)) => {
-                    stderr.write_all(&bytes).await?;
-                    stderr.flush().await?;
-                }
+                Some((Output::Stdout, bytes)) => write_through(&mut stdout, &bytes).await?,
+                Some((Output::Stderr, bytes)) => write_through(&mut stderr, &bytes).await?,
                 Some((Output::Error, bytes)) if bytes.is_empty() => {}
                 Some((Output::Error, bytes)) => return Ok(SessionResult::read(&bytes)),
                 None => {}

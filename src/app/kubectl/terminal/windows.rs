@@ -1,13 +1,14 @@
 //! The console on Windows.
 #![allow(unsafe_code)] // The standard library does not reach the console's modes.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::windows::io::AsRawHandle;
 use std::os::windows::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
+use windows_sys::Win32::Foundation::{ERROR_BROKEN_PIPE, ERROR_NO_DATA, ERROR_PIPE_NOT_CONNECTED};
 use windows_sys::Win32::Globalization::CP_UTF8;
 use windows_sys::Win32::System::Console::{
     CONSOLE_MODE, CONSOLE_SCREEN_BUFFER_INFO, DISABLE_NEWLINE_AUTO_RETURN, ENABLE_ECHO_INPUT,
@@ -142,8 +143,14 @@ pub fn restore_sigpipe() {
     ENDS_ON_CLOSED_OUTPUT.store(true, Relaxed);
 }
 
+/// Sockets and pipes in memory fail with other codes, though with the same kind of error.
 pub(crate) fn end_if_output_is_closed(error: &io::Error) {
-    if error.kind() == ErrorKind::BrokenPipe && ENDS_ON_CLOSED_OUTPUT.load(Relaxed) {
+    let code = error.raw_os_error().map(i32::cast_unsigned);
+    let is_closed = matches!(
+        code,
+        Some(ERROR_BROKEN_PIPE | ERROR_NO_DATA | ERROR_PIPE_NOT_CONNECTED)
+    );
+    if is_closed && ENDS_ON_CLOSED_OUTPUT.load(Relaxed) {
         std::process::exit(CLOSED_OUTPUT_CODE);
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::connect::{ClientArgs, Session, get};
 use crate::print::escape::escape;
+use crate::print::output::write_through;
 use crate::remote::{Purpose, find_pod, find_pods};
 use crate::{Outcome, resource_args};
 use anyhow::Context;
@@ -12,7 +13,6 @@ use http::Method;
 use http_body_util::BodyExt;
 use serde_json::Value;
 use std::process::ExitCode;
-use tokio::io::AsyncWriteExt;
 
 #[derive(Debug, clap::Args)]
 pub struct LogsArgs {
@@ -234,8 +234,7 @@ async fn copy_log(
             let mut text = escape(&prefix).into_owned().into_bytes();
             text.extend_from_slice(&line?);
             text.push(b'\n');
-            output.write_all(&text).await?;
-            output.flush().await?;
+            write_through(&mut output, &text).await?;
         }
         return Ok(());
     }
@@ -244,8 +243,7 @@ async fn copy_log(
         let frame = frame
             .map_err(|cause| ClientError::Decode(format!("the log ended unexpectedly: {cause}")))?;
         if let Ok(data) = frame.into_data() {
-            output.write_all(&data).await?;
-            output.flush().await?;
+            write_through(&mut output, &data).await?;
         }
     }
     Ok(())
