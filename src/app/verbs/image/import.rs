@@ -38,11 +38,7 @@ pub async fn run(
     let mut imported = Vec::new();
     for archive in archives {
         let importing = import(client, archive, &candidates, here);
-        imported.extend(
-            importing
-                .await
-                .with_context(|| archive.display().to_string())?,
-        );
+        imported.extend(importing.await.with_context(|| title(archive))?);
     }
 
     copies::await_second(client, &imported).await?;
@@ -131,6 +127,13 @@ async fn import(
         return imported.with_context(|| format!("on node {node} (--node chooses another)"));
     }
     imported
+}
+
+fn title(archive: &Path) -> String {
+    if archive.as_os_str() == "-" {
+        return "standard input".to_owned();
+    }
+    archive.display().to_string()
 }
 
 /// `None` is standard input. The client keeps a pipe's content in a file, to read it twice; a board has no room for that.

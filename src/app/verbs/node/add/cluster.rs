@@ -85,6 +85,7 @@ fn delay(node: Option<&Node>, boot: Boot<'_>) -> Option<Delay> {
         .flatten()
         .find(|condition| condition.type_ == "Ready");
     let message = ready.and_then(|condition| condition.message.clone());
+    let message = message.filter(|message| !message.is_empty());
     let message = message.unwrap_or_else(|| "it is still starting".to_owned());
     (!is_ready(node)).then_some(Delay::NotReady(message))
 }

@@ -60,7 +60,7 @@ pub async fn run(args: AddArgs, client: ClientArgs) -> Outcome {
     eprintln!("Connecting to {host}");
     let mut board = Board::connect(host)
         .await
-        .with_context(|| format!("cannot become root on {host}"))?;
+        .with_context(|| format!("cannot log in to {host} as an administrator"))?;
     let inspecting = async {
         for file in installer {
             board.upload(file).await?;
