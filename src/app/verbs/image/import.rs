@@ -104,7 +104,8 @@ async fn import(
         && !is_local
         && file.metadata()?.is_file()
     {
-        offered = platforms(file)?;
+        // The node knows all limits, and says what is wrong with an archive that cannot be read.
+        offered = platforms(file).unwrap_or_default();
         file.rewind()?;
     }
     let node = choose(candidates, &offered)?;
