@@ -77,7 +77,7 @@ pub const EXAMPLES: [&str; 36] = [
 /// Replaces the list of verbs with the groups, and adds the examples.
 pub fn arrange(command: Command) -> Command {
     let template = format!(
-        "{{about}}\n\n{{usage-heading}} coracle [OPTIONS] <COMMAND>\n\n{}{{all-args}}",
+        "{{about}}\n\n{{usage-heading}} coracle [OPTIONS] <COMMAND>\n\n{}{{all-args}}{{after-help}}",
         groups(&command)
     );
     // Only hidden verbs stay out of clap's own list, so this command is for the help alone.
