@@ -6,6 +6,7 @@
 pub mod annotations;
 pub mod certificate_index;
 pub mod classes;
+pub mod gateway;
 pub mod guards;
 pub mod issuance;
 pub mod passwords;

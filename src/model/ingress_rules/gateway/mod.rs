@@ -1,0 +1,85 @@
+//! Gateway API 1.6: GatewayClass, Gateway, HTTPRoute, GRPCRoute, ReferenceGrant and BackendTLSPolicy.
+//! <https://gateway-api.sigs.k8s.io/reference/spec/>
+//!
+//! [`resolve`] turns all of these objects into the proxy's routes, the Gateways' Services and each object's status.
+//!
+//! Invariants: a reference into another namespace needs a grant. A route with an unknown field or filter, or with another
+//! controller's policy that may protect it, is closed, and keeps its requests from other routes.
+
+pub mod grants;
+pub mod hostname;
+pub mod objects;
+
+pub const GROUP: &str = "gateway.networking.k8s.io";
+/// The name of our GatewayClass, which is created when the cluster has the definitions.
+pub const CLASS: &str = "coracle";
+/// The built-in ingress serves the class.
+/// - On: GatewayClass (controllerName)
+/// - Set by: Administrator
+/// - Section: Field values
+pub const CONTROLLER: &str = "coracle.dev/gateway";
+/// Begins the names of the Gateways' Services, which are beside that of the ingress.
+pub const SERVICE_PREFIX: &str = "coracle-gateway-";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    GatewayClass,
+    Gateway,
+    HttpRoute,
+    GrpcRoute,
+    ReferenceGrant,
+    BackendTlsPolicy,
+}
+
+impl Kind {
+    pub const ALL: [Kind; 6] = [
+        Kind::GatewayClass,
+        Kind::Gateway,
+        Kind::HttpRoute,
+        Kind::GrpcRoute,
+        Kind::ReferenceGrant,
+        Kind::BackendTlsPolicy,
+    ];
+    pub const ROUTES: [Kind; 2] = [Kind::HttpRoute, Kind::GrpcRoute];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::GatewayClass => "GatewayClass",
+            Kind::Gateway => "Gateway",
+            Kind::HttpRoute => "HTTPRoute",
+            Kind::GrpcRoute => "GRPCRoute",
+            Kind::ReferenceGrant => "ReferenceGrant",
+            Kind::BackendTlsPolicy => "BackendTLSPolicy",
+        }
+    }
+
+    pub fn plural(self) -> &'static str {
+        match self {
+            Kind::GatewayClass => "gatewayclasses",
+            Kind::Gateway => "gateways",
+            Kind::HttpRoute => "httproutes",
+            Kind::GrpcRoute => "grpcroutes",
+            Kind::ReferenceGrant => "referencegrants",
+            Kind::BackendTlsPolicy => "backendtlspolicies",
+        }
+    }
+
+    /// Definitions before 1.5 serve grants only in this beta version.
+    pub fn version(self) -> &'static str {
+        if self == Kind::ReferenceGrant {
+            "v1beta1"
+        } else {
+            "v1"
+        }
+    }
+
+    /// The path of all its objects.
+    pub fn collection(self) -> String {
+        format!("/apis/{GROUP}/{}/{}", self.version(), self.plural())
+    }
+
+    /// How metrics, logs and problems name a route where they name an Ingress: `httproute/web`.
+    pub fn owner(self, name: &str) -> String {
+        format!("{}/{name}", self.name().to_ascii_lowercase())
+    }
+}
