@@ -1,5 +1,6 @@
 //! The typed route. It knows neither Ingresses nor annotations, so that other kinds can produce it too.
 
+use crate::gateway::rule::Rule;
 use crate::guards::Guards;
 use crate::pattern::Pattern;
 use crate::template::Template;
@@ -22,9 +23,11 @@ pub struct RouteSet {
 
 #[derive(Debug, Clone)]
 pub struct Route {
-    /// The name of its object, which is in the backend's namespace.
+    /// That of its object. With a grant, the backend may be in another one.
+    pub namespace: Box<str>,
+    /// The name of its Ingress, or one such as `httproute/web`.
     pub owner: Box<str>,
-    /// In lower case. `*.` stands for one label, and an empty host for all hosts.
+    /// In lower case. `*.` stands for one label of an Ingress, or more of a Gateway. An empty host stands for all hosts.
     pub host: Box<str>,
     /// As written, but without a trailing slash unless the match is exact. The longest path wins.
     pub path: Box<str>,
@@ -34,6 +37,17 @@ pub struct Route {
     pub policy: Arc<Policy>,
     pub backend: Backend,
     pub upstream: UpstreamOptions,
+    /// `None` for an Ingress.
+    pub rule: Option<Arc<Rule>>,
+}
+
+impl Route {
+    /// Whether requests go to its backend.
+    pub fn forwards(&self) -> bool {
+        let answers_itself =
+            |rule: &Arc<Rule>| rule.action.has_no_backend || rule.action.filters.redirect.is_some();
+        self.policy.redirect.is_none() && !self.rule.as_ref().is_some_and(answers_itself)
+    }
 }
 
 #[derive(Debug, Clone)]

@@ -1,6 +1,8 @@
 //! Where a route's requests go, and how the proxy talks to that backend.
 
+use crate::gateway::objects::{Name, SubjectAltName};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A port of a Service.
@@ -48,6 +50,10 @@ pub struct UpstreamOptions {
     pub send_timeout: Option<Duration>,
     /// The longest wait for more of the response.
     pub read_timeout: Option<Duration>,
+    /// The longest time until the end of the response. It replaces the default wait for its start, and zero means none.
+    pub deadline: Option<Duration>,
+    /// An ExternalName Service must not lead to a Service of another namespace.
+    pub stays_in_namespace: bool,
     /// By default, a request's body has no limit.
     pub body_bytes_max: Option<u64>,
     /// A request's body without a length is stored first, and sent with one.
@@ -71,6 +77,19 @@ pub enum BackendTls {
     },
     /// A ServersTransport of Traefik, as `NAMESPACE-NAME@kubernetescrd`.
     Transport(Box<str>),
+    Policy(Arc<PolicyTls>),
+}
+
+/// What a BackendTLSPolicy asks for.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PolicyTls {
+    pub server_name: Box<str>,
+    /// If there are any, the certificate needs one of these in place of the server's name.
+    pub alternative_names: Vec<SubjectAltName>,
+    /// In DER. Empty: those of the node's system.
+    pub authorities: Vec<Vec<u8>>,
+    /// Has the Gateway's certificate.
+    pub client_secret: Option<Name>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -81,6 +100,18 @@ pub enum BackendProtocol {
     Grpc,
     /// HTTP/2 over TLS.
     Grpcs,
+}
+
+impl BackendProtocol {
+    /// <https://kubernetes.io/docs/concepts/services-networking/service/#application-protocol>
+    pub fn of_app_protocol(name: &str) -> Option<BackendProtocol> {
+        match name.to_ascii_lowercase().as_str() {
+            "https" | "kubernetes.io/wss" => Some(BackendProtocol::Https),
+            "grpc" | "h2c" | "kubernetes.io/h2c" => Some(BackendProtocol::Grpc),
+            "grpcs" => Some(BackendProtocol::Grpcs),
+            _ => None,
+        }
+    }
 }
 
 /// A cookie that keeps a client with one endpoint.

@@ -33,7 +33,7 @@ pub fn upstream(reader: &mut Reader, dialect: Dialect) -> UpstreamOptions {
             .nginx("proxy-body-size", bytes)
             .filter(|bytes| *bytes > 0),
         sticky: affinity(reader),
-        tls: None,
+        ..UpstreamOptions::default()
     }
 }
 

@@ -61,7 +61,7 @@ pub fn policy(reader: &mut Reader, target: Option<&str>) -> Policy {
 ///
 /// # Annotations: Traefik
 /// - `router.observability.accesslogs`: The same as `enable-access-log`.
-fn logs_requests(reader: &mut Reader) -> bool {
+pub fn logs_requests(reader: &mut Reader) -> bool {
     let nginx = reader.take_or_warn(NGINX, "enable-access-log", boolean);
     let traefik = reader.take_or_warn(TRAEFIK, "router.observability.accesslogs", boolean);
     traefik.or(nginx) == Some(true)

@@ -5,6 +5,7 @@ mod access;
 mod backends;
 mod defaults;
 mod filters;
+mod gateway_routes;
 mod limits;
 mod reader;
 mod rules;
@@ -13,8 +14,10 @@ mod tests;
 mod unsupported;
 mod values;
 
+pub(crate) use access::networks;
 pub use backends::ServiceOptions;
 pub use defaults::protections;
+pub(crate) use gateway_routes::{RouteAnnotations, RouteSettings};
 
 use crate::classes::class_of;
 use crate::route::{HttpsRedirect, Listener, PathMatch, Policy, RouteSet};
@@ -155,7 +158,7 @@ pub fn translate(ingress: &Value, class: &Value) -> Translation {
     // A canary gets the settings of its main Ingress.
     let canary = map(ingress, "/metadata/annotations").get(&format!("{NGINX}canary"));
     if !canary.is_some_and(|value| matches!(values::boolean(text(value, "").trim()), Ok(true))) {
-        defaults::inherit(&mut reader, class);
+        defaults::inherit_all(&mut reader, std::slice::from_ref(class));
     }
 
     let hosts: Vec<_> = list(ingress, "/spec/rules")
@@ -177,7 +180,7 @@ pub fn translate(ingress: &Value, class: &Value) -> Translation {
     let namespace = text(ingress, "/metadata/namespace");
     upstream.tls = backends::tls(&mut reader, namespace, upstream.dialect).map(Box::new);
     policy.guards = access::guards(&mut reader, namespace, class);
-    add_protections(&mut policy, &mut reader, ingress, &hosts, dialect);
+    add_protections(&mut policy, &mut reader, has_tls(ingress), &hosts, dialect);
 
     let findings = reader.finish(upstream.protocol);
     policy.is_closed = findings.refusal().is_some();
@@ -229,7 +232,7 @@ fn has_tls(ingress: &Value) -> bool {
 fn add_protections(
     policy: &mut Policy,
     reader: &mut Reader,
-    ingress: &Value,
+    has_tls: bool,
     hosts: &[Box<str>],
     dialect: Dialect,
 ) {
@@ -256,7 +259,7 @@ fn add_protections(
     let leaves_it_to_traefik =
         dialect == Dialect::Traefik && !reader.has(TRAEFIK, "router.entrypoints");
     let redirects = is_nginx || leaves_it_to_traefik || policy.guards.needs_credentials();
-    policy.https = access::https_redirect(reader, has_tls(ingress), redirects);
+    policy.https = access::https_redirect(reader, has_tls, redirects);
     policy.listener = access::listener(reader);
     if policy.listener == Some(Listener::Https) {
         policy.https = HttpsRedirect::Always;

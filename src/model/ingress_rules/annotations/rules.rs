@@ -103,6 +103,7 @@ impl<'a> Rule<'a> {
         let backend = self.backend(text(ingress, "/metadata/namespace"));
         let matching = self.matching(policy, dialect);
         let route = Route {
+            namespace: backend.namespace.clone(),
             owner: text(ingress, "/metadata/name").into(),
             host: self.host.clone(),
             path: match matching {
@@ -114,6 +115,7 @@ impl<'a> Rule<'a> {
             policy: policy.clone(),
             upstream: self.upstream(upstream.clone(), &backend.port, dialect),
             backend,
+            rule: None,
         };
 
         let implied = self.implied_pattern(policy).map(|matching| Route {

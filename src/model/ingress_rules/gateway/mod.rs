@@ -6,9 +6,30 @@
 //! Invariants: a reference into another namespace needs a grant. A route with an unknown field or filter, or with another
 //! controller's policy that may protect it, is closed, and keeps its requests from other routes.
 
+mod addresses;
+mod backends;
+mod cluster;
+mod filters;
+mod foreign_policies;
+mod gateways;
 pub mod grants;
 pub mod hostname;
+mod listeners;
+mod matches;
 pub mod objects;
+mod resolve;
+mod routes;
+pub mod rule;
+mod status;
+mod tls_policies;
+
+pub use addresses::{WantedService, service_name};
+pub use cluster::{Assignment, Cluster, Network, Resource, Service, Sources};
+pub use foreign_policies::{ForeignPolicy, TARGET_FIELDS};
+pub use listeners::Certificate;
+pub use resolve::{Resolution, ServedListener, resolve};
+pub use routes::Candidate;
+pub use status::{Condition, Fault, ListenerStatus, ParentStatus, Reason, Report, Status};
 
 pub const GROUP: &str = "gateway.networking.k8s.io";
 /// The name of our GatewayClass, which is created when the cluster has the definitions.

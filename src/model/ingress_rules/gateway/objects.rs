@@ -3,6 +3,7 @@
 //! A field named `unknown` collects what this version does not know, which may be a protection.
 
 use super::GROUP;
+use coracle_object::json_fields::text;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -18,6 +19,13 @@ pub struct Name {
 }
 
 impl Name {
+    pub fn of(object: &Value) -> Name {
+        Name::new(
+            text(object, "/metadata/namespace"),
+            text(object, "/metadata/name"),
+        )
+    }
+
     pub fn new(namespace: &str, name: &str) -> Name {
         Name {
             namespace: namespace.to_owned(),
@@ -87,6 +95,16 @@ pub struct Reference {
 }
 
 impl Reference {
+    pub fn to_gateway(gateway: &Name) -> Reference {
+        Reference {
+            group: Some(GROUP.to_owned()),
+            kind: Some("Gateway".to_owned()),
+            namespace: Some(gateway.namespace.clone()),
+            name: gateway.name.clone(),
+            ..Reference::default()
+        }
+    }
+
     /// `namespace` is that of the object with the reference.
     pub fn target(&self, namespace: &str) -> Name {
         Name::new(self.namespace.as_deref().unwrap_or(namespace), &self.name)
