@@ -72,7 +72,7 @@ impl RequestFields {
             after_size: format!(
                 "\"{referer}\" \"{agent}\" {} {}/{}",
                 field(client.host.as_str().as_bytes()),
-                route.backend.namespace,
+                route.namespace,
                 route.owner,
             ),
         }

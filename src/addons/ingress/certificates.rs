@@ -1,11 +1,16 @@
-//! Chooses the TLS certificate for a host name, from the Secrets that Ingresses refer to.
+//! Chooses the TLS certificate for a host name, from the Secrets that Ingresses and Gateways refer to.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/#tls>
 
-use crate::named_secrets::SecretReference;
+use crate::named_objects::ObjectReference;
+use crate::pipeline::host_name;
+use crate::routes::GatewayTable;
+use coracle_client::informer::Scope;
 use coracle_ingress_rules::certificate_index::CertificateIndex;
+use coracle_ingress_rules::gateway::rule::GatewayPort;
 use coracle_ingress_rules::tls_secret::{self, Leaf};
 use coracle_object::json_fields::{list, text};
 use coracle_object::names::check_subdomain;
+use k8s_openapi::api::core::v1::Secret;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -14,6 +19,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 
 /// Name in the self-signed certificate for hosts without a Secret. Deliberately invalid, so that nobody trusts it.
@@ -22,15 +28,12 @@ const SELF_SIGNED_NAME: &str = "coracle-ingress.invalid";
 /// Namespace and name of a Secret.
 pub type SecretName = (String, String);
 
-impl SecretReference for SecretName {
+impl ObjectReference for SecretName {
+    type Kind = Secret;
     type Content = Certificate;
 
-    fn namespace(&self) -> &str {
-        &self.0
-    }
-
-    fn name(&self) -> &str {
-        &self.1
+    fn scope(&self) -> Scope {
+        Scope::named_in(&self.0, &self.1)
     }
 
     fn parse(&self, secret: Value) -> Option<Certificate> {
@@ -104,10 +107,10 @@ pub fn referenced_secrets<'a>(
 }
 
 /// Provides certificates for TLS handshakes. New certificates apply to the next handshake.
-#[derive(Debug)]
 pub struct Resolver {
     own: Arc<CertifiedKey>,
     now: RwLock<Arc<Certificates>>,
+    gateways: RwLock<Arc<GatewayTable>>,
 }
 
 impl Resolver {
@@ -123,6 +126,7 @@ impl Resolver {
                 signer,
             )),
             now: RwLock::default(),
+            gateways: RwLock::default(),
         })
     }
 
@@ -130,21 +134,47 @@ impl Resolver {
         *self.now.write() = Arc::new(certificates);
     }
 
-    fn find(&self, name: Option<&str>) -> Arc<CertifiedKey> {
-        let now = self.now.read().clone();
-        let found = now.find(name.unwrap_or_default());
-        found.map_or(&self.own, |choice| choice.certificate).clone()
+    pub fn replace_gateways(&self, table: Arc<GatewayTable>) {
+        *self.gateways.write() = table;
+    }
+
+    /// `None` ends the handshake: no listener of a Gateway's own port has a certificate for the host.
+    fn find(&self, port: &GatewayPort, name: &str) -> Option<Arc<CertifiedKey>> {
+        let (ingresses, gateways) = (self.now.read().clone(), self.gateways.read().clone());
+        let listener = gateways.listener(port, name);
+        let of_listener = listener.and_then(|listener| listener.certificate(name));
+        if port.service.is_some() {
+            return of_listener.cloned();
+        }
+
+        let of_ingress = ingresses
+            .find(name)
+            .filter(|choice| choice.is_for_host || of_listener.is_none());
+        let found = of_ingress.map(|choice| choice.certificate).or(of_listener);
+        Some(found.unwrap_or(&self.own).clone())
     }
 }
 
-impl ResolvesServerCert for Resolver {
+struct PortResolver {
+    certificates: Arc<Resolver>,
+    port: GatewayPort,
+}
+
+impl fmt::Debug for PortResolver {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.port.fmt(formatter)
+    }
+}
+
+impl ResolvesServerCert for PortResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.find(hello.server_name()))
+        let name = host_name(hello.server_name().unwrap_or_default());
+        self.certificates.find(&self.port, &name)
     }
 }
 
 /// TLS settings for HTTP/2 and HTTP/1.1.
-pub fn server_config(certificates: Arc<Resolver>) -> Arc<ServerConfig> {
+pub fn server_config(certificates: Arc<Resolver>, port: GatewayPort) -> Arc<ServerConfig> {
     let provider = coracle_tls::provider();
     // The provider supports all versions that are not obsolete.
     let builder = ServerConfig::builder_with_provider(provider)
@@ -154,7 +184,7 @@ pub fn server_config(certificates: Arc<Resolver>) -> Arc<ServerConfig> {
     };
     let mut config = builder
         .with_no_client_auth()
-        .with_cert_resolver(certificates);
+        .with_cert_resolver(Arc::new(PortResolver { certificates, port }));
     coracle_tls::set_cipher_order(&mut config);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Arc::new(config)

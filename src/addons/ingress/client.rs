@@ -7,6 +7,7 @@ use super::trusted_proxies::{InvalidForwardedFor, TrustedProxies, last_item};
 use super::upstream::Tunnel;
 use axum::body::{Body, Bytes};
 use coracle_connections::Connection;
+use coracle_ingress_rules::gateway::rule::GatewayPort;
 use coracle_shares::Permit;
 use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Version, header};
@@ -18,17 +19,20 @@ use std::sync::{Arc, OnceLock, Weak};
 pub struct Origin {
     pub connection: Connection,
     address: IpAddr,
-    is_tls: bool,
+    pub port: GatewayPort,
+    /// The host that the client has named in its TLS handshake.
+    pub server_name: Box<str>,
     /// Formatted once for all requests.
     address_text: HeaderValue,
 }
 
 impl Origin {
-    pub fn new(connection: Connection, address: IpAddr, is_tls: bool) -> Origin {
+    pub fn new(connection: Connection, address: IpAddr, port: GatewayPort) -> Origin {
         Origin {
             connection,
             address,
-            is_tls,
+            port,
+            server_name: Box::default(),
             address_text: address_text(address),
         }
     }
@@ -39,7 +43,7 @@ pub struct Client {
     pub address: IpAddr,
     /// Whether the client uses HTTPS, to the ingress or to a trusted proxy.
     pub is_secure: bool,
-    /// Whether the request arrived on the ingress' HTTPS port.
+    /// Whether the request arrived on a port with TLS.
     pub is_tls: bool,
     /// As sent by the client, possibly with a port.
     pub host: Authority,
@@ -94,8 +98,8 @@ impl Client {
         let port = reported(headers::X_FORWARDED_PORT).and_then(|port| port.parse().ok());
         let client = Client {
             address: proxies.client_address(origin.address, headers)?,
-            is_secure: scheme.map_or(origin.is_tls, is_secure_scheme),
-            is_tls: origin.is_tls,
+            is_secure: scheme.map_or(origin.port.is_tls, is_secure_scheme),
+            is_tls: origin.port.is_tls,
             host,
             upgrade: headers::upgrade(headers).filter(|_| can_upgrade),
             accepts_trailers: headers::has_token(headers, &header::TE, "trailers"),

@@ -14,7 +14,7 @@ pub enum Unavailable {
     NoService,
     #[error("Service {0} does not exist")]
     NoSuchService(String),
-    #[error("Service {0} does not have the TCP port of this Ingress")]
+    #[error("Service {0} does not have the TCP port of this route")]
     NoSuchPort(String),
     #[error("Service {0} has no ready endpoint")]
     NoEndpoints(String),
@@ -79,14 +79,8 @@ pub fn service_port<'a>(
     port.ok_or_else(|| Unavailable::NoSuchPort(full_name(service)))
 }
 
-/// <https://kubernetes.io/docs/concepts/services-networking/service/#application-protocol>
 pub fn app_protocol(port: &catalog::Port) -> Option<BackendProtocol> {
-    match port.app_protocol.as_ref()?.to_ascii_lowercase().as_str() {
-        "https" | "kubernetes.io/wss" => Some(BackendProtocol::Https),
-        "grpc" | "h2c" | "kubernetes.io/h2c" => Some(BackendProtocol::Grpc),
-        "grpcs" => Some(BackendProtocol::Grpcs),
-        _ => None,
-    }
+    BackendProtocol::of_app_protocol(port.app_protocol.as_ref()?)
 }
 
 fn usable<'a>(

@@ -10,6 +10,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 const GRPC_ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
@@ -29,6 +30,8 @@ pub enum ForwardError {
         address: SocketAddr,
         error: EndpointError,
     },
+    #[error("the backend has not answered within the route's timeout of {0:?}")]
+    Deadline(Duration),
     #[error("the request's host or path is not valid")]
     InvalidTarget,
 }
@@ -46,6 +49,7 @@ impl ForwardError {
             Self::Upload(UploadError::Disk(_)) => StatusCode::INSUFFICIENT_STORAGE,
             Self::Upload(UploadError::Stalled) => StatusCode::REQUEST_TIMEOUT,
             Self::Upload(UploadError::Broken) | Self::InvalidTarget => StatusCode::BAD_REQUEST,
+            Self::Deadline(_) => StatusCode::GATEWAY_TIMEOUT,
             Self::Endpoint { error, .. } if error.is_timeout() => StatusCode::GATEWAY_TIMEOUT,
             Self::Endpoint { .. } | Self::External(_) | Self::TlsSettings(_) => {
                 StatusCode::BAD_GATEWAY

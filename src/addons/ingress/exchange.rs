@@ -66,7 +66,10 @@ impl Server {
         let is_get = request.method() == Method::GET;
         let is_http1 = request.version() != Version::HTTP_2;
 
-        let mut response = self.pipeline.handle(request, &exchange.client).await;
+        let mut response = self
+            .pipeline
+            .handle(request, &exchange.client, &origin)
+            .await;
         if shares::is_stream(is_get, &response) {
             if !Box::pin(exchange.begin_stream(self.shares())).await {
                 response = shares::refusal();

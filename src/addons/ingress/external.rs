@@ -27,6 +27,10 @@ pub enum ExternalError {
     Unresolved { name: String, error: Arc<io::Error> },
     #[error("{0} is a loopback, link-local or multicast address, which an Ingress must not use")]
     Forbidden(IpAddr),
+    #[error(
+        "the backend's external name is a Service of another namespace; name that Service in the route, with a ReferenceGrant"
+    )]
+    OtherNamespace,
     #[error("the backend leads back to the ingress or to itself")]
     Loop,
     #[error(
@@ -43,7 +47,10 @@ pub struct Resolver {
 
 impl Resolver {
     pub fn add_listener(&self, address: SocketAddr) {
-        self.listeners.write().push(address);
+        let mut listeners = self.listeners.write();
+        if !listeners.contains(&address) {
+            listeners.push(address);
+        }
     }
 
     /// Whether this server's ingress or another's could be behind the endpoint.
@@ -62,8 +69,10 @@ impl Resolver {
         view: &'a View,
         service: &'a ServiceEndpoints,
         port: &Port,
+        stays_in_namespace: bool,
     ) -> Result<Destination<'a>, ForwardError> {
-        let destination = self.follow(view, service, port.clone()).await?;
+        let following = self.follow(view, service, port.clone(), stays_in_namespace);
+        let destination = following.await?;
 
         let listeners = self.listeners.read();
         let mut addresses = destination
@@ -92,7 +101,7 @@ impl Resolver {
             .filter(|_| !is_tls)
             .and_then(|(name, namespace)| view.service(namespace, name));
         match Self::service_named(view, host)?.or(short.map(AsRef::as_ref)) {
-            Some(service) => self.follow(view, service, Port::Number(port)).await,
+            Some(service) => self.follow(view, service, Port::Number(port), false).await,
             None => Ok(self.look_up(host, port).await?),
         }
     }
@@ -102,6 +111,7 @@ impl Resolver {
         view: &'a View,
         mut service: &'a ServiceEndpoints,
         mut port: Port,
+        stays_in_namespace: bool,
     ) -> Result<Destination<'a>, ForwardError> {
         let mut protocol = None;
         let mut aliases = 0;
@@ -125,6 +135,9 @@ impl Resolver {
             };
             port = Port::Number(number);
             match Self::service_named(view, name)? {
+                Some(next) if stays_in_namespace && next.namespace != service.namespace => {
+                    return Err(ExternalError::OtherNamespace.into());
+                }
                 Some(next) => service = next,
                 None => break self.look_up(name, number).await?,
             }

@@ -151,11 +151,20 @@ impl Target {
         own.owner == other.owner
             && own.path == other.path
             && own.host == other.host
-            && own.backend.namespace == other.backend.namespace
+            && own.namespace == other.namespace
+            && (own.rule.is_none() || own.backend == other.backend)
     }
 
     /// Updates the route. `None`: it is no longer forwarded.
     fn locate<'a>(&mut self, routes: &'a Routes) -> Option<Match<'a>> {
+        // A rule may have conditions that only the client's request has met.
+        if self.route.rule.is_some() {
+            let mut entries = routes.entries();
+            let entry = entries.find(|entry| self.is(&entry.route) && entry.is_open_to_trials())?;
+            self.route = entry.route.clone();
+            return Some(Match::of(entry));
+        }
+
         let site = routes.site(&host_name(self.url.host_str()?), self.listener);
         let found = site.find(&self.client_path).ok()?;
         self.route = found.entry.routes().find(|route| self.is(route))?.clone();
@@ -240,7 +249,7 @@ impl Suspect {
         let finding = self.finding.as_ref()?;
         let route = &self.target.route;
         Some(Observation::Requests(RequestFailure {
-            namespace: route.backend.namespace.to_string(),
+            namespace: route.namespace.to_string(),
             service: route.backend.service.to_string(),
             port: route.backend.port.to_string(),
             calls: FailedCalls {
@@ -377,10 +386,22 @@ impl Check for Failures {
 
 /// The fields that [`Target::is`] compares.
 fn route_key(route: &Route) -> String {
-    format!(
-        "{}/{} {} {}",
-        route.backend.namespace, route.owner, route.host, route.path
-    )
+    let Route {
+        namespace,
+        owner,
+        host,
+        path,
+        backend,
+        ..
+    } = route;
+    let key = format!("{namespace}/{owner} {host} {path}");
+    match route.rule {
+        None => key,
+        Some(_) => format!(
+            "{key} {}/{}:{}",
+            backend.namespace, backend.service, backend.port
+        ),
+    }
 }
 
 impl Resumable for Failures {

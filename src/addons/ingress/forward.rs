@@ -10,12 +10,16 @@ use super::shares::service_name;
 use super::sticky::Affinity;
 use super::upstream::{Call, Pool, RequestBuffers, Target, Tls};
 use axum::body::{Body, HttpBody};
+use coracle_connections::body::until;
 use coracle_ingress_rules::upstream::{Backend, BackendProtocol, BackendTls, UpstreamOptions};
 use coracle_network::catalog::{Catalog, Kind};
+use futures::FutureExt;
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Request, Response, header};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Endpoints to try per request, because one may just have stopped.
 const TRIES_MAX: usize = 3;
@@ -67,9 +71,16 @@ impl Forwarder {
         options: &UpstreamOptions,
     ) -> Response<Body> {
         request.headers_mut().remove(header::PROXY_AUTHORIZATION);
-        let forwarded = self
-            .try_forward(request, Some(client), backend, options)
-            .await;
+        let forwarded = match options.deadline.filter(|limit| !limit.is_zero()) {
+            None => {
+                self.try_forward(request, Some(client), backend, options)
+                    .await
+            }
+            Some(limit) => {
+                let forwarding = self.try_forward(request, Some(client), backend, options);
+                Box::pin(within(limit, forwarding)).await
+            }
+        };
         forwarded.unwrap_or_else(|error| error_response(error.status(), error))
     }
 
@@ -96,7 +107,12 @@ impl Forwarder {
         let service = endpoints::find_service(&view, backend)?;
         let mut destination = match service.kind {
             Kind::ExternalName(_) => {
-                Box::pin(self.resolver.resolve_backend(&view, service, &backend.port)).await?
+                let stays = options.stays_in_namespace;
+                Box::pin(
+                    self.resolver
+                        .resolve_backend(&view, service, &backend.port, stays),
+                )
+                .await?
             }
             _ => Destination::of(service, &backend.port)?,
         };
@@ -183,7 +199,11 @@ impl Forwarder {
         options: &UpstreamOptions,
     ) -> Result<Response<Body>, ForwardError> {
         add_host(&mut request)?;
-        self.try_forward(&mut request, None, backend, options).await
+        let forwarding = self.try_forward(&mut request, None, backend, options);
+        match options.deadline.filter(|limit| !limit.is_zero()) {
+            None => forwarding.await,
+            Some(limit) => within(limit, forwarding).await,
+        }
     }
 
     pub fn uses_tls(&self, backend: &Backend, options: &UpstreamOptions) -> bool {
@@ -268,6 +288,19 @@ impl Forwarder {
         let name = destination.external_name.unwrap_or_default();
         Err(failure.unwrap_or_else(|| Unavailable::NoEndpoints(name.to_owned()).into()))
     }
+}
+
+/// Fails the request, or cuts off its response, when the time is over.
+async fn within(
+    limit: Duration,
+    forwarding: impl Future<Output = Result<Response<Body>, ForwardError>>,
+) -> Result<Response<Body>, ForwardError> {
+    let end = Instant::now() + limit;
+    let response = timeout_at(end, forwarding).await;
+    let response = response.map_err(|_| ForwardError::Deadline(limit))??;
+
+    let expiry = sleep_until(end).map(|()| "the route's timeout has passed");
+    Ok(response.map(|body| until(body, expiry)))
 }
 
 /// gRPC calls stream in both directions, so nginx does not buffer them either.

@@ -1,5 +1,5 @@
-//! The ingress controller: a small HTTP proxy that forwards external requests to Services by host and path, as Ingress
-//! objects define.
+//! The ingress controller: a small HTTP proxy that forwards external requests to Services by host and path, as Ingresses
+//! and the routes of Gateway API define.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/>
 //!
 //! Input: Ingresses, their classes and the Secrets with their certificates, from the API; Services and endpoints, from
@@ -31,12 +31,13 @@ mod exchange;
 mod external;
 mod failures;
 mod forward;
+mod gateway;
 mod guards;
 mod headers;
 mod lingering;
 mod listen;
 mod metrics;
-mod named_secrets;
+mod named_objects;
 mod pipeline;
 mod port;
 mod redirect;
@@ -68,8 +69,10 @@ pub use upstream::codec;
 
 use coracle_client::Client;
 use coracle_containment::{DedicatedThreads, Work};
+use coracle_ingress_rules::gateway::rule::GatewayPort;
 use coracle_network::catalog::Catalog;
 use coracle_node_health::path_checks::offer;
+use futures::FutureExt;
 use saved_failures::SavedFailures;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -117,7 +120,7 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
     };
     listen::raise_descriptor_limit();
     let (routes, receiver) = watch::channel(Arc::default());
-    let tls = certificates::server_config(certificates.clone());
+    let tls = certificates::server_config(certificates.clone(), GatewayPort::shared(true));
     let forwarder = Arc::new(forward::Forwarder::new(
         parts.catalog.clone(),
         parts.connections_max,
@@ -140,12 +143,24 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
     let server = Arc::new(exchange::Server::new(pipeline, forwarder.clone(), proxies));
     let (client, ends) = (parts.client.clone(), stop.clone());
     let has_routes = parts.has_routes;
+    let (sockets, opened) =
+        gateway::Sockets::new(parts.service.gateways.clone(), parts.stop_serving.clone());
+    let (addresses, shared_addresses) = watch::channel(Vec::new());
+    let gateways = gateway::Controller {
+        client: parts.service.client.clone(),
+        node: parts.service.node.clone(),
+        table: watch::Sender::default(),
+        shared_addresses,
+        sockets: Arc::new(sockets),
+        problems: Arc::default(),
+    };
     let start = || {
         sync::run(
             client.clone(),
             routes.clone(),
             certificates.clone(),
-            status::StatusWriter::new(&parts.catalog),
+            gateways.table.subscribe(),
+            status::StatusWriter::new(&parts.catalog, addresses.clone()),
             has_routes.clone(),
             ends.clone(),
         )
@@ -154,7 +169,11 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
         let current =
             async { tokio::join!(catch_up::wait(&client), parts.catalog.wait_complete()) };
         ends.run_until_cancelled(current).await;
-        Work::restarting_part("ingress controller", &ends, start).await;
+        let follow_gateways = || ends.run_until_cancelled(gateways.run()).map(drop);
+        tokio::join!(
+            Work::restarting_part("ingress controller", &ends, start),
+            Work::restarting_part("gateway controller", &ends, follow_gateways),
+        );
     };
 
     let http = Arc::new(parts.http);
@@ -165,6 +184,8 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
     let checks = futures::future::join_all([
         offer(http.clone()),
         offer(https.clone()),
+        offer(gateways.sockets.clone()),
+        offer(gateways.problems.clone()),
         offer(Arc::new(failures)),
         offer(Arc::new(metrics::ResponseCounts)),
         offer(Arc::new(sign_in_services)),
@@ -190,6 +211,13 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
         has_routes.clone(),
         parts.stop_serving.clone(),
     );
+    let serving_gateways = gateway::serve(
+        opened,
+        routes.subscribe(),
+        certificates.clone(),
+        server.clone(),
+        ends.clone(),
+    );
     let serving = parts.threads.run(async move {
         let [http, https] = ports;
         // Without routes, it must not serve the connections that have waited.
@@ -201,6 +229,7 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
             tokio::join!(
                 listen::serve_when_free(&http, None, server.clone(), ends.clone()),
                 listen::serve_when_free(&https, Some(tls), server.clone(), ends.clone()),
+                serving_gateways,
             );
         });
         Work::part("ingress", &ends, listening).await;

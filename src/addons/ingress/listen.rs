@@ -3,11 +3,13 @@
 use super::batched_writes::BatchedWrites;
 use super::client::Origin;
 use super::exchange::Server;
+use super::pipeline::host_name;
 use super::port::ListenPort;
 use super::socket_buffers;
 use super::upstream::Stream;
 use coracle_connections::http::{CloseReason, ConnectionLimits, handshake, serve as serve_http};
 use coracle_connections::{Socket, accept};
+use coracle_ingress_rules::gateway::rule::GatewayPort;
 use futures::future::{BoxFuture, TryFutureExt};
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 use rustls::ServerConfig;
@@ -47,16 +49,23 @@ pub async fn serve_when_free(
     stop: CancellationToken,
 ) {
     let listeners = stop.run_until_cancelled(port.listeners()).await;
-    let serving = listeners
-        .into_iter()
-        .flatten()
-        .map(|listener| serve(listener, tls.clone(), server.clone(), stop.clone()));
+    let shared = GatewayPort::shared(tls.is_some());
+    let serving = listeners.into_iter().flatten().map(|listener| {
+        serve(
+            listener,
+            shared.clone(),
+            tls.clone(),
+            server.clone(),
+            stop.clone(),
+        )
+    });
     futures::future::join_all(serving).await;
 }
 
 /// Serves connections until `stop`, with TLS if `tls` is given.
 pub async fn serve(
     listener: TcpListener,
+    port: GatewayPort,
     tls: Option<Arc<ServerConfig>>,
     server: Arc<Server>,
     stop: CancellationToken,
@@ -76,14 +85,8 @@ pub async fn serve(
         LIMITS.drain * 2,
         stop.clone(),
         |socket, address| {
-            let origin = Origin::new(socket.connection(), address.ip(), tls.is_some());
-            let serving = connection(
-                socket,
-                tls.clone(),
-                Arc::new(origin),
-                server.clone(),
-                stop.clone(),
-            );
+            let origin = Origin::new(socket.connection(), address.ip(), port.clone());
+            let serving = connection(socket, tls.clone(), origin, server.clone(), stop.clone());
             serving.unwrap_or_else(move |why| tracing::debug!(%address, "connection closed: {why}"))
         },
     )
@@ -94,20 +97,25 @@ pub async fn serve(
 fn connection(
     socket: Socket,
     tls: Option<Arc<ServerConfig>>,
-    origin: Arc<Origin>,
+    mut origin: Origin,
     server: Arc<Server>,
     stop: CancellationToken,
 ) -> BoxFuture<'static, Result<(), CloseReason>> {
     Box::pin(async move {
         let stream: Box<dyn Stream> = match tls {
             None => Box::new(socket),
-            Some(tls) => match handshake(socket, tls).await? {
-                stream if stream.get_ref().1.alpn_protocol() == Some(b"h2") => {
+            Some(tls) => {
+                let stream = handshake(socket, tls).await?;
+                let (_, session) = stream.get_ref();
+                origin.server_name = host_name(session.server_name().unwrap_or_default()).into();
+                if session.alpn_protocol() == Some(b"h2") {
                     Box::new(BatchedWrites::new(stream))
+                } else {
+                    Box::new(stream)
                 }
-                stream => Box::new(stream),
-            },
+            }
         };
+        let origin = Arc::new(origin);
 
         // Boxed, because hyper moves the future several times, and keeps room for it in every idle connection.
         let answer = |request| Box::pin(server.clone().answer(request, origin.clone()));

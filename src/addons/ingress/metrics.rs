@@ -14,7 +14,10 @@ const DURATION_BOUNDS: [f64; 10] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 2.
 /// nginx's code for a client that left before the response began.
 pub const CLIENT_CLOSED: u16 = 499;
 
-static REGISTRY: Mutex<Vec<Weak<Counters>>> = Mutex::new(Vec::new());
+/// By namespace and name.
+type Registry = BTreeMap<[Box<str>; 2], Weak<Counters>>;
+
+static REGISTRY: Mutex<Registry> = Mutex::new(BTreeMap::new());
 
 #[derive(Debug)]
 pub struct Counters {
@@ -33,34 +36,35 @@ struct Totals {
     response_bytes: u64,
 }
 
-impl PartialEq for Counters {
-    fn eq(&self, other: &Counters) -> bool {
-        self.labels() == other.labels()
-    }
-}
-
-impl Eq for Counters {}
-
 /// The counters of an Ingress. They are the same for as long as anybody holds them.
 pub fn counters(namespace: &str, ingress: &str) -> Arc<Counters> {
-    let new = Counters {
-        namespace: namespace.into(),
-        ingress: ingress.into(),
-        totals: Mutex::default(),
-    };
     let mut registry = REGISTRY.lock();
-    if let Some(known) = registry
-        .iter()
-        .filter_map(Weak::upgrade)
-        .find(|known| **known == new)
-    {
-        return known;
-    }
+    let known = registry
+        .entry([namespace.into(), ingress.into()])
+        .or_default();
+    known.upgrade().unwrap_or_else(|| {
+        let new = Arc::new(Counters {
+            namespace: namespace.into(),
+            ingress: ingress.into(),
+            totals: Mutex::default(),
+        });
+        *known = Arc::downgrade(&new);
+        new
+    })
+}
 
-    let new = Arc::new(new);
-    registry.retain(|counters| counters.strong_count() > 0);
-    registry.push(Arc::downgrade(&new));
-    new
+impl Drop for Counters {
+    fn drop(&mut self) {
+        let key = [self.namespace.clone(), self.ingress.clone()];
+        let mut registry = REGISTRY.lock();
+        // A successor may have taken its place already.
+        if registry
+            .get(&key)
+            .is_some_and(|own| own.strong_count() == 0)
+        {
+            registry.remove(&key);
+        }
+    }
 }
 
 impl Counters {
@@ -112,7 +116,7 @@ impl Check for ResponseCounts {
 
     fn observe(&self) -> BoxFuture<'_, Vec<Observation>> {
         let mut counts: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
-        for counters in REGISTRY.lock().iter().filter_map(Weak::upgrade) {
+        for counters in REGISTRY.lock().values().filter_map(Weak::upgrade) {
             for (code, count) in &counters.totals.lock().requests {
                 let id = format!("{}/{}", counters.namespace, counters.ingress);
                 counts
@@ -128,7 +132,7 @@ impl Check for ResponseCounts {
 
 /// Adds the metrics of the Ingresses that this process serves.
 pub fn write_metrics(page: &mut TextEncoder) {
-    let all: Vec<Arc<Counters>> = REGISTRY.lock().iter().filter_map(Weak::upgrade).collect();
+    let all: Vec<Arc<Counters>> = REGISTRY.lock().values().filter_map(Weak::upgrade).collect();
     if all.is_empty() {
         return;
     }

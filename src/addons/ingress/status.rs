@@ -84,17 +84,10 @@ fn ingress_addresses<'a>(nodes: impl Iterator<Item = &'a ListedNode>) -> BTreeSe
 }
 
 /// The addresses of the ingress's Service, or else those of the nodes.
-fn desired_addresses(nodes: &[&ListedNode], service: Option<&ServiceEndpoints>) -> Vec<String> {
+fn desired_addresses(nodes: &[&ListedNode], service: Option<&ServiceEndpoints>) -> Vec<IpAddr> {
     match service.filter(|service| !service.load_balancer_ips.is_empty()) {
-        Some(service) => service
-            .load_balancer_ips
-            .iter()
-            .map(IpAddr::to_string)
-            .collect(),
-        None => ingress_addresses(nodes.iter().copied())
-            .iter()
-            .map(IpAddr::to_string)
-            .collect(),
+        Some(service) => service.load_balancer_ips.to_vec(),
+        None => Vec::from_iter(ingress_addresses(nodes.iter().copied())),
     }
 }
 
@@ -104,15 +97,18 @@ pub struct StatusWriter {
     service: Option<Arc<ServiceEndpoints>>,
     has_services: bool,
     retry_at: Option<Instant>,
+    /// For the Gateways that share them.
+    addresses: watch::Sender<Vec<IpAddr>>,
 }
 
 impl StatusWriter {
-    pub fn new(catalog: &Catalog) -> StatusWriter {
+    pub fn new(catalog: &Catalog, addresses: watch::Sender<Vec<IpAddr>>) -> StatusWriter {
         StatusWriter {
             views: catalog.changes(),
             service: None,
             has_services: false,
             retry_at: None,
+            addresses,
         }
     }
 
@@ -138,7 +134,10 @@ impl StatusWriter {
             return;
         }
 
-        let addresses = desired_addresses(nodes, self.service.as_deref());
+        let desired = desired_addresses(nodes, self.service.as_deref());
+        let addresses: Vec<String> = desired.iter().map(IpAddr::to_string).collect();
+        self.addresses
+            .send_if_modified(|old| std::mem::replace(old, desired) != *old);
         for ingress in ingresses {
             // Compare only addresses, because entries may also have ports.
             let entries = list(ingress, "/status/loadBalancer/ingress").iter();

@@ -2,8 +2,8 @@
 
 use super::certificates::{self, Certificate, Resolver, SecretName};
 use super::guards::Users;
-use super::named_secrets::{NamedSecrets, SecretReference};
-use super::routes::Routes;
+use super::named_objects::{NamedObjects, ObjectReference};
+use super::routes::{GatewayTable, Routes};
 use super::status::{ListedNode, StatusWriter};
 use super::untyped::Untyped;
 use coracle_client::Client;
@@ -17,6 +17,7 @@ use coracle_ingress_rules::route::RouteSet;
 use coracle_ingress_rules::tls_secret::SECRET_TYPE;
 use coracle_object::json_fields::text;
 use futures::StreamExt;
+use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::Ingress;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -31,6 +32,8 @@ use tokio_util::sync::CancellationToken;
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// At the start, clients wait this long at most for the Secrets that are read by name.
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Ingresses wait this long at most for the Gateways' routes, without which their common ports would answer 404.
+const GATEWAYS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Objects by namespace and name.
 type Objects<V> = ObjectCache<(String, String), V>;
@@ -66,6 +69,7 @@ struct ClusterState {
     /// Only Secrets with a valid certificate.
     secrets: Objects<Certificate>,
     nodes: Objects<ListedNode>,
+    gateways: Option<Arc<GatewayTable>>,
 }
 
 /// Publishes new routes and certificates, and updates the Ingresses' status, until `stop`. Triggers `has_routes` with
@@ -74,6 +78,7 @@ pub async fn run(
     client: Client,
     routes: watch::Sender<Arc<Routes>>,
     certificates: Arc<Resolver>,
+    mut gateways: watch::Receiver<Option<Arc<GatewayTable>>>,
     mut status: StatusWriter,
     has_routes: CancellationToken,
     stop: CancellationToken,
@@ -82,8 +87,8 @@ pub async fn run(
     let all = Scope::default;
     let mut ingresses = informer_with_unreadable(&client, all());
     let mut services = informer_at::<Value>(&client, at("/api/v1/services"), all());
-    let mut passwords = NamedSecrets::<PasswordSecret>::new();
-    let mut other_secrets = NamedSecrets::<SecretName>::new();
+    let mut passwords = NamedObjects::<PasswordSecret>::new();
+    let mut other_secrets = NamedObjects::<SecretName>::new();
     let mut classes = informer_at::<Value>(
         &client,
         at("/apis/networking.k8s.io/v1/ingressclasses"),
@@ -96,6 +101,7 @@ pub async fn run(
     };
     let mut secrets = informer_at::<Value>(&client, at("/api/v1/secrets"), tls_only);
     let mut state = ClusterState::default();
+    gateways.mark_changed();
     // The first list by type reads all Secrets. So at first the Ingresses' own Secrets are read by name.
     let mut lists_secrets = false;
     let mut completed_at = None;
@@ -112,6 +118,10 @@ pub async fn run(
             Some(event) = ingresses.next() => state.apply_ingresses(event),
             Some(event) = classes.next() => state.apply_classes(event),
             Some(event) = services.next() => state.apply_services(event),
+            Ok(()) = gateways.changed() => {
+                state.gateways.clone_from(&gateways.borrow());
+                state.has_stale_routes = true;
+            }
             Some(()) = passwords.changed() => state.has_stale_routes = true,
             Some(event) = nodes.next() => state.nodes.apply(event, ListedNode::key, Some),
             Some(event) = secrets.next(), if lists_secrets => state.secrets.apply(event, name_of, Certificate::of),
@@ -125,10 +135,12 @@ pub async fn run(
                     }
                     state.publish_certificates(&client, &mut other_secrets, &certificates);
 
-                    let is_late = completed_at.get_or_insert_with(Instant::now).elapsed() >= SECRETS_TIMEOUT;
+                    let waited = completed_at.get_or_insert_with(Instant::now).elapsed();
+                    let is_late = waited >= SECRETS_TIMEOUT;
+                    let has_gateways = state.gateways.is_some() || waited >= GATEWAYS_TIMEOUT;
                     let has_secrets = passwords.is_synced() && other_secrets.is_synced();
                     lists_secrets |= has_secrets || is_late;
-                    if has_secrets || is_late && state.secrets.is_synced() {
+                    if has_gateways && (has_secrets || is_late && state.secrets.is_synced()) {
                         has_routes.cancel();
                     } else {
                         due = Some(Instant::now() + BATCH_DELAY);
@@ -140,7 +152,7 @@ pub async fn run(
         }
 
         // Clients wait for the first routes.
-        let is_first = completed_at.is_none() && state.is_complete();
+        let is_first = !has_routes.is_cancelled() && state.is_complete();
         if is_first {
             due = Some(Instant::now());
         }
@@ -161,15 +173,12 @@ fn without_managed_fields(mut object: Value) -> Value {
     object
 }
 
-impl SecretReference for PasswordSecret {
+impl ObjectReference for PasswordSecret {
+    type Kind = Secret;
     type Content = Arc<Users>;
 
-    fn namespace(&self) -> &str {
-        &self.namespace
-    }
-
-    fn name(&self) -> &str {
-        &self.name
+    fn scope(&self) -> Scope {
+        Scope::named_in(&self.namespace, &self.name)
     }
 
     fn parse(&self, secret: Value) -> Option<Arc<Users>> {
@@ -252,16 +261,15 @@ impl ClusterState {
     }
 
     /// Also starts to watch their passwords. Until those arrive, their routes refuse everybody.
-    fn routes(&self, client: &Client, passwords: &mut NamedSecrets<PasswordSecret>) -> Routes {
+    fn routes(&self, client: &Client, passwords: &mut NamedObjects<PasswordSecret>) -> Routes {
         let sets = self.route_sets();
-        let sets = sets.iter().map(Arc::as_ref);
-        let secrets = sets
-            .clone()
-            .flat_map(|set| &set.routes)
-            .filter_map(|route| Some(&route.policy.guards.password.as_ref()?.secret));
+        let mut routes = Routes::new(sets.iter().map(Arc::as_ref), self.services.objects());
+        routes.gateways = self.gateways.clone().unwrap_or_default();
+
+        let policies = routes.entries().map(|entry| &entry.route.policy);
+        let secrets = policies.filter_map(|policy| Some(&policy.guards.password.as_ref()?.secret));
         passwords.watch_only(client, &secrets.collect());
 
-        let mut routes = Routes::new(sets, self.services.objects());
         routes.users = passwords.contents.clone();
         routes.closed_namespaces = self.unreadable_namespaces();
         routes
@@ -282,7 +290,7 @@ impl ClusterState {
     fn publish_certificates(
         &self,
         client: &Client,
-        others: &mut NamedSecrets<SecretName>,
+        others: &mut NamedObjects<SecretName>,
         resolver: &Resolver,
     ) {
         let ours = self.own_ingresses();
@@ -293,6 +301,7 @@ impl ClusterState {
             .filter(|name| !secrets.contains_key(*name));
         others.watch_only(client, &lacking.collect());
 
+        resolver.replace_gateways(self.gateways.clone().unwrap_or_default());
         resolver.replace(certificates::index(&ours, |name| {
             secrets.get(name).or_else(|| others.contents.get(name))
         }));

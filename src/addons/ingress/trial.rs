@@ -105,12 +105,19 @@ impl Trial<'_> {
             _ => return None,
         };
 
-        let site = self.routes.site(&host_name(url.host_str()?), listener);
-        let next = site.find(url.path()).ok()?;
         let route = &self.found.entry.route;
+        let host = host_name(url.host_str()?);
+        let site = match &route.rule {
+            None => self.routes.site(&host, listener),
+            Some(rule) if url.scheme() == self.url.scheme() => {
+                self.routes.site_at(&host, &rule.port)
+            }
+            Some(_) => return None,
+        };
+        let next = site.find(url.path()).ok()?;
         let stays = url.authority() == self.url.authority()
             && next.entry.route.backend == route.backend
-            && next.entry.route.policy.redirect.is_none()
+            && next.entry.route.forwards()
             && next
                 .guard
                 .is_none_or(|guard| guard.route.policy.guards == route.policy.guards);

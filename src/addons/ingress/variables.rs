@@ -45,7 +45,7 @@ impl Variables<'_> {
                 utf8_percent_encode(&self.get(Variable::PathAndQuery), RESERVED).collect()
             }
             Variable::ClientAddress => self.address.to_string(),
-            Variable::Namespace => self.route.backend.namespace.to_string(),
+            Variable::Namespace => self.route.namespace.to_string(),
             Variable::ServiceName => self.route.backend.service.to_string(),
             Variable::ServicePort => self.route.backend.port.to_string(),
             Variable::Capture(group) => match &self.route.matching {

@@ -20,7 +20,7 @@ impl SettingsCheck {
         let policy = &entry.route.policy;
         let backend = &route.backend;
         if policy.is_closed
-            || policy.redirect.is_some()
+            || !entry.route.forwards()
             || !self.forwarder.uses_tls(backend, entry.upstream())
         {
             return None;
@@ -33,7 +33,7 @@ impl SettingsCheck {
             .await
             .err()?;
         Some(Observation::BackendTls {
-            namespace: backend.namespace.to_string(),
+            namespace: route.namespace.to_string(),
             ingress: route.owner.to_string(),
             service: backend.service.to_string(),
             fault: BackendTlsFault::Unusable(error.to_string()),

@@ -1,11 +1,11 @@
-//! Reads the Secrets of `proxy-ssl-secret`, and Traefik's ServersTransports.
+//! Reads the Secrets of `proxy-ssl-secret` and of Gateways, and Traefik's ServersTransports.
 
 use super::{ClientCertificate, Settings};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_client::{Client, ClientError, object_path, verified_tls};
 use coracle_ingress_rules::tls_secret::{self, CertificateError};
-use coracle_ingress_rules::upstream::BackendTls;
+use coracle_ingress_rules::upstream::{BackendTls, PolicyTls};
 use coracle_object::json_fields::{Fields, list, present, text};
 use coracle_object::names::check_subdomain;
 use http::Method;
@@ -41,6 +41,7 @@ pub async fn settings(
     source: &BackendTls,
 ) -> Result<Settings, SettingsError> {
     match source {
+        BackendTls::Policy(policy) => of_policy(client, policy).await,
         BackendTls::Transport(reference) => {
             of_transport(client, namespace, &find_transport(client, reference).await?).await
         }
@@ -67,6 +68,21 @@ pub async fn settings(
             Ok(settings)
         }
     }
+}
+
+async fn of_policy(client: &Client, policy: &PolicyTls) -> Result<Settings, SettingsError> {
+    let mut settings = Settings {
+        verifies: true,
+        authorities: policy.authorities.iter().cloned().map(Into::into).collect(),
+        certificate: None,
+        server_name: Some(policy.server_name.clone()),
+        alternative_names: policy.alternative_names.clone(),
+    };
+    if let Some(secret) = &policy.client_secret {
+        let secret = get(client, "secrets", &secret.namespace, &secret.name).await?;
+        settings.certificate = Some(client_certificate(&secret)?);
+    }
+    Ok(settings)
 }
 
 /// The reference does not show where its namespace ends, so this compares it with all transports.

@@ -3,14 +3,17 @@
 //!
 //! Invariant: if they cannot be read, no request is sent.
 
+mod alternative_names;
 mod check;
 mod load;
 
 pub use check::SettingsCheck;
 pub use load::SettingsError;
 
+use alternative_names::AlternativeNames;
 use coracle_client::Client;
 use coracle_client::verified_tls::{self, Trust};
+use coracle_ingress_rules::gateway::objects::SubjectAltName;
 use coracle_ingress_rules::upstream::{Backend, BackendTls};
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -35,6 +38,8 @@ pub struct Settings {
     authorities: Vec<CertificateDer<'static>>,
     certificate: Option<ClientCertificate>,
     pub server_name: Option<Box<str>>,
+    /// If there are any, they are verified in place of the server's name.
+    alternative_names: Vec<SubjectAltName>,
 }
 
 #[derive(Debug)]
@@ -72,6 +77,12 @@ impl Settings {
         let certificate = self.certificate.as_ref().map(|own| own.0.clone());
         let mut config = verified_tls::config(trust, certificate).map_err(io::Error::other)?;
         config.alpn_protocols = vec![protocol.to_vec()];
+        if !self.alternative_names.is_empty() {
+            let verifier = AlternativeNames::new(&self.alternative_names, &self.authorities);
+            config
+                .dangerous()
+                .set_certificate_verifier(Arc::new(verifier));
+        }
 
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         TlsConnector::from(Arc::new(config))

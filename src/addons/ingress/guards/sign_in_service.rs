@@ -3,13 +3,14 @@
 use super::{Denial, sign_in};
 use crate::error_response::ForwardError;
 use crate::forward::Forwarder;
-use crate::rewrite;
+use crate::pipeline::change_request;
 use crate::routes::{Entry, Routes};
 use crate::saved_failures::{Records, Resumable};
 use crate::variables::{Variables, authority};
 use axum::body::{Body, to_bytes};
+use coracle_ingress_rules::gateway::rule::GatewayPort;
 use coracle_ingress_rules::guards::{SignIn, SignInUrl};
-use coracle_ingress_rules::route::{Listener, Route};
+use coracle_ingress_rules::route::Route;
 use coracle_node_health::path_checks::{Check, Observation, Streak};
 use futures::future::{BoxFuture, join_all};
 use http::response::Parts;
@@ -37,7 +38,7 @@ enum CallError {
     #[error("auth-url gives no valid URL for this request")]
     Url,
     #[error(
-        "auth-url leads back to this site; its path needs an Ingress of its own, without a password or sign-in"
+        "auth-url leads back to this site; its path needs an Ingress or route of its own, without a password or sign-in"
     )]
     NoOwnRoute,
     #[error(transparent)]
@@ -140,7 +141,7 @@ impl SignInServices {
 
         let response = match own_entry {
             Some(entry) => {
-                prepare_for(&entry.route, &mut request, variables).ok_or(CallError::Url)?;
+                prepare_for(entry, &mut request, variables).ok_or(CallError::Url)?;
                 timeout(
                     limit,
                     self.forwarder
@@ -169,7 +170,7 @@ impl SignInServices {
         }
 
         let name = IngressName {
-            namespace: route.backend.namespace.to_string(),
+            namespace: route.namespace.to_string(),
             name: route.owner.to_string(),
         };
         let previous = failures.remove(&name).map(|failure| failure.streak);
@@ -190,7 +191,7 @@ impl SignInServices {
     fn find_route(&self, ingress: &IngressName, host: &str) -> Option<Arc<Route>> {
         let routes = self.routes.borrow().clone();
         let guarded = routes.entries().map(|entry| &entry.route).filter(|route| {
-            *route.backend.namespace == *ingress.namespace
+            *route.namespace == *ingress.namespace
                 && *route.owner == *ingress.name
                 && route.policy.guards.sign_in.is_some()
         });
@@ -240,15 +241,23 @@ fn own_entry<'a>(
 
     let host = uri.host().unwrap_or_default();
     let is_same_site = *guarded.host == *host;
-    let listener = if url.is_https {
-        Listener::Https
-    } else {
-        Listener::Http
+    // Anybody may have a Gateway with a route for this host, so only the guarded route's own Gateway counts.
+    let shared = GatewayPort::shared(url.is_https);
+    let own = GatewayPort {
+        service: guarded
+            .rule
+            .as_ref()
+            .and_then(|rule| rule.port.service.clone()),
+        ..shared.clone()
     };
-    let entry = match routes.site(host, listener).find(uri.path()) {
-        Ok(found) if *found.entry.route.host == *host => found.entry,
-        _ if is_same_site => return Err(CallError::NoOwnRoute),
-        _ => return Ok(None),
+    let find = |port| {
+        let found = routes.site_at(host, port).find(uri.path()).ok()?;
+        (*found.entry.route.host == *host).then_some(found.entry)
+    };
+    let entry = match find(&own).or_else(|| find(&shared)) {
+        Some(entry) => entry,
+        None if is_same_site => return Err(CallError::NoOwnRoute),
+        None => return Ok(None),
     };
 
     // Many applications answer 200 for any path, which would admit everybody.
@@ -256,11 +265,12 @@ fn own_entry<'a>(
     if policy.guards.needs_credentials() || is_same_site && entry.is_catch_all() {
         return Err(CallError::NoOwnRoute);
     }
-    Ok(policy.redirect.is_none().then_some(entry))
+    Ok(entry.route.forwards().then_some(entry))
 }
 
 /// Applies the headers and the rewrite of our own route to a call.
-fn prepare_for(route: &Route, request: &mut Request<Body>, original: &Variables) -> Option<()> {
+fn prepare_for(entry: &Entry, request: &mut Request<Body>, original: &Variables) -> Option<()> {
+    let route = &entry.route;
     let uri = request.uri().clone();
     let variables = Variables {
         route,
@@ -269,10 +279,7 @@ fn prepare_for(route: &Route, request: &mut Request<Body>, original: &Variables)
         query: uri.query(),
         ..*original
     };
-    variables.set_headers(&route.policy.headers, request.headers_mut());
-
-    if let Some(rule) = rewrite::of(route) {
-        let target = rewrite::apply(rule, &variables)?;
+    if let Some(target) = change_request(entry, &variables, request.headers_mut()).ok()? {
         *request.uri_mut() = format!("{}://{}{target}", uri.scheme()?, uri.authority()?)
             .parse()
             .ok()?;

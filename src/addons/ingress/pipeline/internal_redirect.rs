@@ -121,7 +121,8 @@ impl Original<'_> {
         target
             .guard
             .is_none_or(|guard| Some(&guard.route.policy.guards) == passed)
-            && route.backend.namespace == self.found.entry.route.backend.namespace
+            && route.namespace == self.found.entry.route.namespace
+            && route.rule.is_none()
             && route.policy.redirect.is_none()
             && (self.client.is_secure || !target.entry.redirects_to_https)
     }

@@ -107,7 +107,7 @@ impl Limiter {
         // A bucket is valid only for its rate, so changed limits start afresh.
         let key = self
             .hasher
-            .hash_one((&route.backend.namespace, &route.owner, limits, address));
+            .hash_one((&route.namespace, &route.owner, limits, address));
         self.clients
             .lock()
             .usage(key)

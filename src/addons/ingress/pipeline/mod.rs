@@ -2,29 +2,30 @@
 
 mod canary;
 mod cors;
+mod filters;
 mod internal_redirect;
 mod limits;
 mod solver;
 
 use crate::access_log::RequestFields;
 use crate::challenges::Challenges;
-use crate::client::Client;
+use crate::client::{Client, Origin};
 use crate::error_response::error_response;
 use crate::failures::{Failures, Visit};
 use crate::forward::Forwarder;
 use crate::guards::{Admission, Guard, admit_challenge, remove_headers};
 use crate::redirect::{Ports, redirect, to_https};
 use crate::rewrite;
-use crate::routes::{Match, Refusal, Routes};
+use crate::routes::{Entry, Match, Refusal, Routes};
 use crate::shares::{self, Shares};
 use crate::variables::Variables;
 use axum::body::Body;
 use coracle_connections::body::holding;
+use coracle_ingress_rules::gateway::rule::RequestHead;
 use coracle_ingress_rules::path::{may_traverse, normalize};
-use coracle_ingress_rules::route::Listener;
 use coracle_ingress_rules::template::Variable;
 use coracle_ingress_rules::tls_secret::CHALLENGE_PATH;
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use std::borrow::Cow;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -70,7 +71,12 @@ impl Pipeline {
         }
     }
 
-    pub async fn handle(&self, mut request: Request<Body>, client: &Client) -> Response<Body> {
+    pub async fn handle(
+        &self,
+        mut request: Request<Body>,
+        client: &Client,
+        origin: &Origin,
+    ) -> Response<Body> {
         let uri = request.uri().clone();
         let method = request.method().clone();
         let host = host_name(client.host.host());
@@ -82,14 +88,7 @@ impl Pipeline {
         }
 
         let routes = self.routes.borrow().clone();
-        let site = routes.site(
-            &host,
-            if client.is_tls {
-                Listener::Https
-            } else {
-                Listener::Http
-            },
-        );
+        let site = routes.site_at(&host, &origin.port);
         let variables_for = |route| Variables {
             route,
             address: client.address,
@@ -107,12 +106,27 @@ impl Pipeline {
             return redirect(StatusCode::FOUND, variables_for(route).expand(location));
         }
 
-        let found = match site.find(&path) {
+        let head = RequestHead {
+            method: &method,
+            headers: request.headers(),
+            query: uri.query(),
+        };
+        let found = site.find_for(&path, Some(head));
+        let is_for_ingress = found
+            .as_ref()
+            .is_ok_and(|found| found.entry.route.rule.is_none());
+        if !is_for_ingress && routes.is_misdirected(&host, &origin.server_name, &origin.port) {
+            let why = "this connection was opened for another host";
+            return error_response(StatusCode::MISDIRECTED_REQUEST, why);
+        }
+        let mut found = match found {
             Ok(found) => found,
             Err(refusal) => return refuse(refusal, &host, &path),
         };
-        let variables = variables_for(&found.entry.route);
         let is_challenge = solver::is_challenge(&request, &found);
+        found.entry = filters::choose_by_weight(found.entry);
+
+        let variables = variables_for(&found.entry.route);
         let destination = if is_challenge {
             found.entry
         } else {
@@ -126,9 +140,17 @@ impl Pipeline {
         }
 
         let cors = variables.route.policy.cors.as_ref();
-        let origin = cors.and_then(|cors| cors::allowed_origin(cors, request.headers()));
+        let allowed_origin = cors.and_then(|cors| cors::allowed_origin(cors, request.headers()));
+        let rule = variables.route.rule.as_deref();
+        let rule_cors = rule.and_then(|rule| rule.action.filters.cors.as_deref());
+        let cors_headers =
+            rule_cors.and_then(|cors| filters::cors_headers(cors, request.headers()));
         let mut response = 'answer: {
-            if let Some(response) = self.own_response(&found, &variables, client, origin.is_some())
+            let of_rule = rule.and_then(|rule| {
+                filters::own_response(rule, found.entry, &variables, request.headers())
+            });
+            if let Some(response) = of_rule
+                .or_else(|| self.own_response(&found, &variables, client, allowed_origin.is_some()))
             {
                 break 'answer response;
             }
@@ -210,7 +232,10 @@ impl Pipeline {
                 .or_insert(HeaderValue::from_static(HSTS));
         }
         if let Some(cors) = cors {
-            cors::add_headers(cors, origin, response.headers_mut());
+            cors::add_headers(cors, allowed_origin, response.headers_mut());
+        }
+        if let Some(rule) = rule {
+            filters::change_response(rule, cors_headers, response.headers_mut());
         }
         response
     }
@@ -241,7 +266,14 @@ impl Pipeline {
                 .path
                 .starts_with(CHALLENGE_PATH.trim_end_matches('/'))
         };
-        (needs_https && !client.is_secure && !is_solver()).then(|| to_https(variables, self.ports))
+        let rule = variables.route.rule.as_ref();
+        let has_own_address = rule.is_some_and(|rule| rule.port.service.is_some());
+        let ports = if has_own_address {
+            Ports::default()
+        } else {
+            self.ports
+        };
+        (needs_https && !client.is_secure && !is_solver()).then(|| to_https(variables, ports))
     }
 }
 
@@ -264,13 +296,12 @@ pub fn prepare(
     if found.host_has_guards {
         remove_headers(request.headers_mut(), &PATH_OVERRIDES);
     }
-    let route = variables.route;
-    variables.set_headers(&route.policy.headers, request.headers_mut());
+    let rewritten = change_request(found.entry, variables, request.headers_mut());
 
     let sent = request.uri().path();
     // The rewrite is meant for the application, in whose Ingress a solver may have its route.
-    let target = match rewrite::of(route).filter(|_| !is_challenge) {
-        Some(rule) => rewrite::apply(rule, variables).ok_or(Refusal::Ambiguous)?,
+    let target = match rewritten.transpose().filter(|_| !is_challenge) {
+        Some(target) => target?,
         _ if sent != variables.path && (found.host_has_guards || may_traverse(sent)) => {
             variables.get(Variable::PathAndQuery)
         }
@@ -279,6 +310,23 @@ pub fn prepare(
     };
     *request.uri_mut() = target.try_into().map_err(|_| Refusal::Ambiguous)?;
     Ok(())
+}
+
+/// Sets the route's headers. Returns the new path and query, if it rewrites them.
+pub fn change_request(
+    entry: &Entry,
+    variables: &Variables,
+    headers: &mut HeaderMap,
+) -> Result<Option<String>, Refusal> {
+    let route = &entry.route;
+    if let Some(rule) = &route.rule {
+        return filters::change_request(rule, entry, variables, headers);
+    }
+
+    variables.set_headers(&route.policy.headers, headers);
+    let rewritten =
+        rewrite::of(route).map(|rule| rewrite::apply(rule, variables).ok_or(Refusal::Ambiguous));
+    rewritten.transpose()
 }
 
 fn text_response(text: String) -> Response<Body> {
@@ -293,11 +341,11 @@ fn refuse(refusal: Refusal, host: &str, path: &str) -> Response<Body> {
     match refusal {
         Refusal::NoRule => error_response(
             StatusCode::NOT_FOUND,
-            format_args!("no Ingress has a rule for {host}{path}"),
+            format_args!("no Ingress or route has a rule for {host}{path}"),
         ),
         Refusal::Closed => error_response(
             StatusCode::FORBIDDEN,
-            "its Ingress asks for a protection that this server does not give, or has an invalid setting; `coracle status` names it",
+            "its Ingress or route asks for a protection that this server does not give, or has an invalid setting; `coracle status` names it",
         ),
         Refusal::Ambiguous => error_response(
             StatusCode::BAD_REQUEST,

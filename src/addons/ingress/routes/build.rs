@@ -115,17 +115,15 @@ impl<'a> HostRules<'a> {
             .filter(|route| self.has_pattern || !route.needs_other_pattern);
         let (canaries, mut mains): (Vec<_>, Vec<_>) =
             active.partition(|route| route.policy.canary.is_some());
-        let owner = mains.first().copied().map(|route| &route.backend.namespace);
+        let owner = mains.first().copied().map(|route| &route.namespace);
         mains.sort_by_key(|route| {
             (
-                Some(&route.backend.namespace) != owner,
+                Some(&route.namespace) != owner,
                 Reverse(route.policy.strictness()),
             )
         });
 
-        let owned = mains
-            .iter()
-            .filter(|route| Some(&route.backend.namespace) == owner);
+        let owned = mains.iter().filter(|route| Some(&route.namespace) == owner);
         let mut listeners = owned.filter_map(|route| route.policy.listener);
         let first_listener = listeners.next();
         let has_both_listeners = listeners.any(|listener| Some(listener) != first_listener);
@@ -143,7 +141,7 @@ impl<'a> HostRules<'a> {
             entry.canary = canaries
                 .iter()
                 .find(|canary| {
-                    canary.backend.namespace == route.backend.namespace
+                    canary.namespace == route.namespace
                         && route.policy.accepts_canary(&canary.policy)
                         && !is_refused(canary, services)
                 })

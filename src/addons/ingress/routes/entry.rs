@@ -1,6 +1,8 @@
 //! One route, prepared for matching.
 
 use crate::metrics::{self, Counters};
+use coracle_ingress_rules::gateway::hostname;
+use coracle_ingress_rules::gateway::rule::RequestHead;
 use coracle_ingress_rules::path::{fold, normalize};
 use coracle_ingress_rules::pattern::literal_start;
 use coracle_ingress_rules::route::{Listener, PathMatch, Route};
@@ -15,6 +17,8 @@ pub struct Entry {
     pub redirects_to_https: bool,
     pub sends_hsts: bool,
     pub canary: Option<Box<Entry>>,
+    /// The other backends of a Gateway's rule.
+    pub alternatives: Box<[Entry]>,
     /// Replaces the route's options.
     pub(super) upstream: Option<Box<UpstreamOptions>>,
     /// Another route has the same path on the other listener.
@@ -54,11 +58,12 @@ impl Entry {
         let has_segment = is_whole || literal.matches('/').count() > 1 && !literal.contains('.');
         Entry {
             route: route.clone(),
-            counters: metrics::counters(&route.backend.namespace, &route.owner),
+            counters: metrics::counters(&route.namespace, &route.owner),
             service_name: crate::shares::service_name(&route.backend),
             redirects_to_https: false,
             sends_hsts: false,
             canary: None,
+            alternatives: Box::default(),
             upstream: None,
             only_on: None,
             segment: (has_segment && literal.eq_ignore_ascii_case(&folded))
@@ -81,9 +86,50 @@ impl Entry {
         std::iter::once(&self.route).chain(self.canary.as_ref().map(|canary| &canary.route))
     }
 
+    pub fn with_alternatives(&self) -> impl Iterator<Item = &Entry> {
+        std::iter::once(self).chain(&self.alternatives)
+    }
+
+    /// Its own, and those of its backends.
+    pub(super) fn namespaces(&self) -> impl Iterator<Item = &str> {
+        let backends = self
+            .with_alternatives()
+            .map(|own| &*own.route.backend.namespace);
+        let own = &*self.route.namespace;
+        std::iter::once(own).chain(backends.filter(move |other| *other != own))
+    }
+
+    /// Compares an Ingress with a Gateway's route. The greater is more specific.
+    pub(super) fn rank(&self) -> impl Ord + use<> {
+        let route = &self.route;
+        (
+            !matches!(route.matching, PathMatch::Fallback),
+            hostname::specificity(&route.host),
+            self.literal.len(),
+            matches!(route.matching, PathMatch::Exact),
+            route
+                .rule
+                .as_ref()
+                .is_some_and(|rule| !rule.conditions.is_empty()),
+        )
+    }
+
+    /// Without a request, only a rule without conditions counts.
+    pub(super) fn meets_conditions(&self, request: Option<RequestHead<'_>>) -> bool {
+        self.route.rule.as_ref().is_none_or(|rule| {
+            let conditions = &rule.conditions;
+            conditions.is_empty() || request.is_some_and(|request| conditions.are_met(request))
+        })
+    }
+
     /// The fixed start of the route's path. It may be empty.
     pub fn own_path(&self) -> &str {
         &self.literal
+    }
+
+    /// Whether any request gets as far as its backend.
+    pub fn is_open_to_trials(&self) -> bool {
+        self.route.forwards() && !self.route.policy.is_closed
     }
 
     /// Whether the route's path has no fixed part besides `/`.
@@ -96,8 +142,10 @@ impl Entry {
     }
 
     pub(super) fn matches(&self, path: &str, segment: u32) -> bool {
+        let cased = || self.route.rule.as_ref()?.conditions.cased_path.as_ref();
         self.segment.is_none_or(|own| own == segment)
             && self.accepts(path, path.strip_prefix(&*self.literal))
+            && cased().is_none_or(|pattern| pattern.is_match(path.as_bytes()))
     }
 
     /// Like `matches`, but ignores case, escapes and a trailing slash.

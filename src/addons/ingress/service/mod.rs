@@ -7,10 +7,10 @@
 mod address;
 mod plan;
 mod retire;
-mod state;
+pub(crate) mod state;
 #[cfg(test)]
 mod tests;
-mod write;
+pub(crate) mod write;
 
 pub use address::AddressChoice;
 pub use retire::retire;
@@ -268,7 +268,7 @@ async fn follow(
             Ok(()) = https.changed() => {}
             Some(()) = futures::future::OptionFuture::from(due.map(sleep_until)) => {
                 reconciler.server.endpoints = [http.borrow().clone(), https.borrow().clone()];
-                reconciler.server.has_sites = routes.borrow().entries().next().is_some();
+                reconciler.server.has_sites = routes.borrow().entries().any(|entry| entry.route.rule.is_none());
                 let stopped = outages.borrow().stopped.clone();
                 due = reconciler.reconcile(&stopped).await.map(|pause| Instant::now() + pause);
                 continue;

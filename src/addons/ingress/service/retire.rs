@@ -3,6 +3,7 @@
 use super::plan::other_owners;
 use super::state::{FAMILIES, slice_name};
 use super::write::{SERVICES, SLICES, Write};
+use crate::gateway::is_own_service;
 use coracle_client::back_off::BackOff;
 use coracle_client::{Client, ClientError, DeleteParams};
 use coracle_object::json_fields::{list, text};
@@ -10,7 +11,7 @@ use coracle_records::annotations::ingress::SERVICE;
 use http::Method;
 use serde_json::{Value, json};
 
-/// The last server removes the Service. One that never ran the ingress writes nothing.
+/// The last server removes the Service, and those of the Gateways. One that never ran the ingress writes nothing.
 pub async fn retire(client: Client, node: String) {
     let mut back_off = BackOff::default();
     while let Err(error) = remove(&client, &node).await {
@@ -33,6 +34,7 @@ async fn remove(client: &Client, node: &str) -> Result<(), ClientError> {
     };
     let owners = other_owners(&service, node);
     if owners.is_empty() && !list(&service, "/metadata/ownerReferences").is_empty() {
+        remove_gateway_services(client).await?;
         return delete(client, &path, &service).await;
     }
     match Write::ensuring(
@@ -43,6 +45,18 @@ async fn remove(client: &Client, node: &str) -> Result<(), ClientError> {
         Some(write) => write.send(client).await,
         None => Ok(()),
     }
+}
+
+async fn remove_gateway_services(client: &Client) -> Result<(), ClientError> {
+    let services = client.send_value(Method::GET, SERVICES, None).await?;
+    for service in list(&services, "/items")
+        .iter()
+        .filter(|service| is_own_service(service))
+    {
+        let path = format!("{SERVICES}/{}", text(service, "/metadata/name"));
+        delete(client, &path, service).await?;
+    }
+    Ok(())
 }
 
 async fn get(client: &Client, path: &str) -> Result<Option<Value>, ClientError> {

@@ -60,7 +60,7 @@ impl Write {
 }
 
 /// Ignores fields that only `existing` has, such as defaults. Null means absent.
-fn has_fields(existing: &Value, desired: &Value) -> bool {
+pub fn has_fields(existing: &Value, desired: &Value) -> bool {
     match desired {
         Value::Object(fields) => fields
             .iter()

@@ -26,6 +26,7 @@ use super::upstream::RequestBuffers;
 use axum::body::{Body, to_bytes};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coracle_ingress_rules::gateway::rule::GatewayPort;
 use coracle_network::catalog::{Catalog, ServiceEndpoints, View};
 use http::{Request, Response, StatusCode, header};
 use hyper::body::Incoming;
@@ -174,10 +175,23 @@ async fn serve(ingress: &Value, view: View, trusted: &[&str]) -> Ingress {
 
     let stop = CancellationToken::new();
     let mut addresses = Vec::new();
-    for tls in [None, Some(certificates::server_config(resolver))] {
+    for tls in [
+        None,
+        Some(certificates::server_config(
+            resolver,
+            GatewayPort::shared(true),
+        )),
+    ] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         addresses.push(listener.local_addr().unwrap());
-        tokio::spawn(listen::serve(listener, tls, server.clone(), stop.clone()));
+        let port = GatewayPort::shared(tls.is_some());
+        tokio::spawn(listen::serve(
+            listener,
+            port,
+            tls,
+            server.clone(),
+            stop.clone(),
+        ));
     }
     Ingress {
         http: addresses[0],

@@ -142,7 +142,9 @@ impl<'a> Call<'a> {
         }
         connection.start(self.request);
         let started = Instant::now();
-        let default = (self.options.dialect != Dialect::Traefik).then_some(ANSWER_TIMEOUT);
+        let has_default =
+            self.options.dialect != Dialect::Traefik && self.options.deadline.is_none();
+        let default = has_default.then_some(ANSWER_TIMEOUT);
         let timeout = self.options.read_timeout.or(default);
 
         let answer = poll_fn(|context| {

@@ -41,7 +41,7 @@ pub struct Service {
     pub announced_by: Option<Box<str>>,
     /// Its address is not forwarded: the announcer's API answers there.
     pub is_api_address: bool,
-    /// The Service of the built-in ingress, whose endpoints are servers.
+    /// The Service of the built-in ingress or of one of its Gateways, whose endpoints are servers.
     pub is_ingress: bool,
     /// Clients that may use `load_balancer_ips`; none: all.
     pub source_ranges: Box<[IpNet]>,
@@ -266,7 +266,10 @@ mod raw {
             let spec = raw.spec.unwrap_or_default();
             let labels = raw.metadata.labels.unwrap_or_default();
             let is_ingress = &*raw.metadata.namespace == ingress::NAMESPACE
-                && &*raw.metadata.name == ingress::SERVICE
+                && (&*raw.metadata.name == ingress::SERVICE
+                    || labels
+                        .get(ingress::NAME_LABEL)
+                        .is_some_and(|name| name == ingress::SERVICE))
                 && labels
                     .get(ingress::MANAGER_LABEL)
                     .is_some_and(|manager| manager == ingress::MANAGER);

@@ -1,6 +1,6 @@
 //! The built-in ingress as a peer of policies. Selectors see it as a pod, although it runs in the servers' processes.
 
-use crate::catalog::View;
+use crate::catalog::{ServiceEndpoints, View};
 use coracle_object::network_policy::fields::{PodFields, Protocol};
 use coracle_object::network_policy::{Namespaces, Peer, Rule};
 use coracle_records::annotations::ingress::{NAME_LABEL, NAMESPACE, SERVICE};
@@ -17,10 +17,11 @@ pub struct Listener {
 
 /// Includes endpoints that are not ready, because a server also takes requests at its own address.
 pub fn listeners(view: &View) -> Vec<Listener> {
-    let Some(service) = view.ingress() else {
-        return Vec::new();
-    };
+    let services = view.services().iter().filter(|service| service.is_ingress);
+    services.flat_map(|service| listeners_of(service)).collect()
+}
 
+fn listeners_of(service: &ServiceEndpoints) -> Vec<Listener> {
     let listeners = service.endpoints().flat_map(|(slice, endpoint)| {
         service.ports.iter().filter_map(|port| {
             Some(Listener {
