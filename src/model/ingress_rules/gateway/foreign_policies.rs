@@ -11,8 +11,10 @@ use serde_json::{Value, json};
 /// The fields with which a policy names its targets. A kind whose definition has none of them is no such policy.
 pub const TARGET_FIELDS: [&str; 3] = ["targetRef", "targetRefs", "targetSelectors"];
 
-/// Settings of Envoy Gateway and NGINX Gateway Fabric that only tune connections, or only allow more.
+/// Settings of Envoy Gateway and NGINX Gateway Fabric that tune connections and buffers, or only allow more. Their
+/// counterparts are harmless on an Ingress too.
 const HARMLESS: &[&str] = &[
+    "body",
     "buffering",
     "circuitBreaker",
     "clientIPDetection",
@@ -21,6 +23,7 @@ const HARMLESS: &[&str] = &[
     "connection",
     "cors",
     "dns",
+    "enableProxyProtocol",
     "healthCheck",
     "http1",
     "http2",
@@ -29,6 +32,8 @@ const HARMLESS: &[&str] = &[
     "keepAlive",
     "loadBalancer",
     "mergeType",
+    "proxyProtocol",
+    "requestBuffer",
     "responseOverride",
     "retry",
     "tcpKeepalive",
