@@ -15,6 +15,7 @@ mod delta;
 mod dns;
 mod dns_rules;
 mod frugal_watch;
+mod gateway_routes;
 mod htpasswd;
 mod hub_messages;
 mod image_archive;
@@ -67,6 +68,7 @@ pub const TARGETS: &[(&str, Prepare)] = &[
     ("dns", || Box::new(dns::run)),
     ("dns_rules", || Box::new(dns_rules::run)),
     ("frugal_watch", || Box::new(frugal_watch::run)),
+    ("gateway_routes", || Box::new(gateway_routes::run)),
     ("htpasswd", || Box::new(htpasswd::run)),
     ("hub_messages", || Box::new(hub_messages::run)),
     ("image_archive", || Box::new(image_archive::run)),

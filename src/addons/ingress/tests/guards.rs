@@ -43,7 +43,7 @@ fn publish_routes(server: &Ingress, mut routes: Routes) {
     server.routes.send_replace(Arc::new(routes));
 }
 
-async fn exchange(server: &Ingress, line: &str, headers: &str) -> String {
+pub async fn exchange(server: &Ingress, line: &str, headers: &str) -> String {
     let mut client = Peer(soon(TcpStream::connect(server.http)).await.unwrap());
     client
         .send(&format!(

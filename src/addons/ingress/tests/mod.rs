@@ -3,6 +3,7 @@ mod backends;
 mod bodies;
 mod classes;
 mod clients;
+mod gateways;
 mod guards;
 mod restarts;
 mod script;
