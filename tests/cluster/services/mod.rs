@@ -3,6 +3,7 @@
 
 pub mod clients;
 mod failover;
+mod gateway;
 mod ingress;
 mod ports;
 
@@ -36,6 +37,7 @@ tests![
     the_api_address_and_pods_follow_the_survivors = failover::fast,
     pods_leave_a_board_that_has_shut_down = failover::shutdown,
     the_ingress_has_a_name_an_address_and_an_identity = ingress::service_address_and_policies,
+    a_gateway_keeps_serving_through_changes_and_a_failover = gateway::address_changes_and_failover,
     a_port_stays_with_its_holder_on_every_node = ports::contested,
 ];
 
