@@ -4,6 +4,7 @@
 #   ingress.sh CORACLE [ROUNDS [SECONDS]]      default: 5 rounds, and 3 seconds for each proxy and protocol
 #
 # CORACLE_PEER_BIN adds other builds, as a list like PATH.
+# With ROUTES=N, Coracle and Traefik serve that many HTTPRoutes, and the proxy `ingress` is another node with an Ingress.
 # All proxies run in a node's network, with the same certificate, cipher and forwarding headers, and without access logs.
 # The backend is another nginx that answers 1 KiB. The proxies take turns, and each figure is the median of the rounds.
 # Client and backend share the processors with the proxy, so CPU time per request is the steadiest figure.
@@ -12,6 +13,8 @@ set -euo pipefail
 coracle=$(realpath "$1") rounds=${2:-5} seconds=${3:-3}
 # shellcheck source=tests/applications/cluster.sh
 . "$(dirname "$0")/../tests/applications/cluster.sh"
+# shellcheck source=tests/applications/controllers.sh
+. "$(dirname "$0")/../tests/applications/controllers.sh"
 # shellcheck source=benches/gauge/spread.sh
 . "$(dirname "$0")/gauge/spread.sh"
 diagnose() { tail -n 15 "$work"/*.log; }
@@ -45,7 +48,31 @@ start_coracle() {
   pids[$1]=${nodes[node]} addresses[$1]=$NET.$node:443
   external_service web 8080 http
   kubectl create secret tls web --cert "$work/tls.crt" --key "$work/tls.key"
-  kubectl create ingress web --rule 'web.test/*=web:80,tls=web'
+  if [ "$1" = coracle ] && [ -n "${ROUTES:-}" ]; then
+    define_kinds < "$(dirname "$0")/../tests/applications/gateway.kinds"
+    create_gateway coracle coracle.dev/gateway 443
+  else
+    kubectl create ingress web --rule 'web.test/*=web:80,tls=web'
+  fi
+}
+
+# create_gateway NAME CONTROLLER PORT: with its class and routes. The kinds have no schema, so they spell out their defaults.
+create_gateway() {
+  local api=gateway.networking.k8s.io host
+  kubectl apply --server-side --filename - << END
+---
+{apiVersion: $api/v1, kind: GatewayClass, metadata: {name: $1}, spec: {controllerName: $2}}
+---
+{apiVersion: $api/v1, kind: Gateway, metadata: {name: $1}, spec: {gatewayClassName: $1, listeners: [
+  {name: web, protocol: HTTPS, port: $3, allowedRoutes: {namespaces: {from: Same}},
+   tls: {mode: Terminate, certificateRefs: [{group: "", kind: Secret, name: web}]}}]}}
+END
+  for host in web $(seq --format web%g 2 "$ROUTES"); do
+    echo "---
+{apiVersion: $api/v1, kind: HTTPRoute, metadata: {name: $1-$host}, spec: {hostnames: [$host.test],
+  parentRefs: [{group: $api, kind: Gateway, name: $1}], rules: [{matches: [{path: {type: PathPrefix, value: /}}],
+  backendRefs: [{group: '', kind: Service, name: web, port: 80, weight: 1}]}]}}"
+  done | kubectl apply --filename -
 }
 
 start_nginx() {
@@ -73,8 +100,13 @@ http:
   services: {web: {loadBalancer: {servers: [{url: "http://$BACKEND"}]}}}
 tls: {certificates: [{certFile: $work/tls.crt, keyFile: $work/tls.key}]}
 END
-  nsenter --net=/run/netns/node1 env -i "$(command -v traefik)" --global.checkNewVersion=false --global.sendAnonymousUsage=false \
-    "--entryPoints.web.address=:${ports[traefik]}" "--providers.file.filename=$work/routes.yaml" > "$work/traefik.log" 2>&1 &
+  local provider=--providers.file.filename=$work/routes.yaml
+  if [ -n "${ROUTES:-}" ]; then
+    create_gateway traefik traefik.io/gateway-controller "${ports[traefik]}" > /dev/null
+    provider=--providers.kubernetesGateway
+  fi
+  nsenter --net=/run/netns/node1 env -i "KUBECONFIG=$KUBECONFIG" "$(command -v traefik)" --global.checkNewVersion=false --global.sendAnonymousUsage=false \
+    "--entryPoints.web.address=:${ports[traefik]}" "$provider" > "$work/traefik.log" 2>&1 &
   pids[traefik]=$!
 }
 
@@ -107,6 +139,10 @@ start_backend
 start_coracle coracle "$coracle" > /dev/null
 start_nginx
 start_traefik
+if [ -n "${ROUTES:-}" ]; then
+  start_coracle ingress "$coracle" > /dev/null
+  proxies+=(ingress)
+fi
 IFS=: read -ra peers <<< "${CORACLE_PEER_BIN:-}"
 for peer in "${peers[@]}"; do
   start_coracle "$peer" "$peer" > /dev/null

@@ -506,6 +506,7 @@ check_bench_traffic() {
   install_packages keepalived nghttp2-client
   install_proxies
   privileged benches/ingress.sh "$SHIPPED"
+  privileged env ROUTES=20 benches/ingress.sh "$SHIPPED"
   privileged benches/failover.sh "$SHIPPED"
 }
 
