@@ -163,6 +163,18 @@ fn a_project_fails_over_unless_it_has_data_on_the_host() {
     }));
     await_client("db migrate client db client with the old image");
 
+    // Only `up` follows an import, here of a node that does not run the project. No registry answers.
+    import(server, server, "the newest image");
+    shop.compose("up --dry-run db")
+        .must_say("would be recreated");
+    shop.compose("up -d --wait-timeout 60 db").must();
+    shop.compose("exec db cat /etc/mark")
+        .must_say("the newest image");
+    shop.compose("exec client cat /etc/mark")
+        .must_say("the old image");
+    shop.compose("up --dry-run db")
+        .must_say("would keep its containers");
+
     // The other project waits for its board, even when its pod is replaced.
     server
         .kubectl(&["delete", "pods", "--all", "--force", "-n", "album"])

@@ -16,10 +16,10 @@ use std::collections::BTreeSet;
 /// The Compose controller writes the record too, once for each service that starts.
 const CONFLICTS_MAX: usize = 20;
 
-/// What a node has under the names of some Deployments' images.
+/// What a node or the cluster has under the names of some Deployments' images.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub struct Present {
-    entries: Vec<PinnedImage>,
+    pub entries: Vec<PinnedImage>,
     /// The Deployments whose pods have other images.
     pub outdated: BTreeSet<String>,
 }
@@ -129,7 +129,7 @@ pub fn pullable_containers(workload: &Value) -> impl Iterator<Item = &Value> {
     tagged_containers(workload).filter(|container| text(container, "/imagePullPolicy") != "Never")
 }
 
-fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     list(pod, "/spec/initContainers")
         .iter()
         .chain(list(pod, "/spec/containers"))
@@ -153,14 +153,15 @@ pub(crate) fn has_other_image(pod: &Value, container: &str, image: &Image) -> bo
         .find(is_named)
         .map(|spec| text(spec, "/image"));
 
-    // An index gets a new digest when another architecture changes. The node then knows the image by both.
-    let is_other = |name: &str| {
-        !name.ends_with(&image.id) && !image.digests.iter().any(|digest| digest == name)
-    };
     let exact = started
         .filter(|id| !id.is_empty())
         .or(requested.filter(|name| !can_move(name)));
-    !is_terminating(pod) && exact.is_some_and(is_other)
+    !is_terminating(pod) && exact.is_some_and(|name| !is_name_of(name, image))
+}
+
+/// An index gets a new digest when another architecture changes. The node then knows the image by both.
+pub(crate) fn is_name_of(name: &str, image: &Image) -> bool {
+    name.ends_with(&image.id) || image.digests.iter().any(|digest| digest == name)
 }
 
 /// The ready node on which the project will most probably run. Another one could fetch the images by their digests.
@@ -169,6 +170,16 @@ pub async fn project_node(
     deployments: &[Value],
     default_node: Option<&str>,
 ) -> Result<String, anyhow::Error> {
+    find_project_node(objects, deployments, default_node)
+        .await?
+        .context("no node that runs Compose projects is ready: see `coracle status`")
+}
+
+pub(crate) async fn find_project_node(
+    objects: Objects<'_>,
+    deployments: &[Value],
+    default_node: Option<&str>,
+) -> Result<Option<String>, anyhow::Error> {
     let nodes = objects.list(NODE, RUNS_COMPOSE).await?;
     let ready: Vec<&str> = (nodes.iter())
         .filter(|node| has_condition(node, "Ready"))
@@ -180,15 +191,14 @@ pub async fn project_node(
     let terms = deployments
         .iter()
         .flat_map(|deployment| list(deployment, NODE_TERMS));
-    terms
+    let node = terms
         .map(|term| text(term, "/matchFields/0/values/0"))
         .chain(pods.iter().map(|pod| text(pod, "/spec/nodeName")))
         .chain(with_data.iter().map(String::as_str))
         .chain(default_node)
         .find(|node| ready.contains(node))
-        .or(ready.first().copied())
-        .map(str::to_owned)
-        .context("no node that runs Compose projects is ready: see `coracle status`")
+        .or(ready.first().copied());
+    Ok(node.map(str::to_owned))
 }
 
 #[cfg(test)]

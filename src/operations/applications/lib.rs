@@ -10,6 +10,7 @@
 mod data;
 pub mod helper_pod;
 pub mod images;
+pub mod imports;
 pub mod lifecycle;
 pub mod node_images;
 mod plan;

@@ -1,7 +1,8 @@
 //! The copies of imported images: waits for the second one, and finds those that a node has alone.
 
 use anyhow::bail;
-use coracle_client::{Client, optional};
+use coracle_applications::project::if_allowed;
+use coracle_client::{Client, ClientError, optional};
 use coracle_kubectl::connect::retrying;
 use coracle_oci::Image;
 use coracle_records::imported_images::{
@@ -17,8 +18,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const WAIT_MIN: Duration = Duration::from_mins(2);
 const BYTES_PER_SECOND_MIN: u64 = 500_000;
 
+async fn fetch(client: &Client) -> Result<Option<ConfigMap>, ClientError> {
+    optional(client.get(Some(NAMESPACE), NAME).await)
+}
+
 async fn read(client: &Client) -> Result<Record, anyhow::Error> {
-    let stored = optional(client.get::<ConfigMap>(Some(NAMESPACE), NAME).await)?;
+    Ok(Record::of(fetch(client).await?.as_ref())?)
+}
+
+/// The record is empty for a user who may not read it.
+pub async fn read_if_allowed(client: &Client) -> Result<Record, anyhow::Error> {
+    let stored = if_allowed(fetch(client).await)?.flatten();
     Ok(Record::of(stored.as_ref())?)
 }
 

@@ -73,7 +73,7 @@ impl Up<'_> {
         let mut survey = self.survey.clone();
         if deployed.namespace.is_some() {
             survey.removed = self.unused_objects().await?;
-            Box::pin(self.preflight(&survey)).await?;
+            Box::pin(self.preflight(&self.with_imports(survey.clone()))).await?;
         }
 
         // A conversion gives the claim another volume, which has no marks.
@@ -90,7 +90,7 @@ impl Up<'_> {
         plan.convert_claim(self.args.copy_image.as_deref().unwrap_or(IMAGE))
             .await?;
         plan.create_claim().await?;
-        let pulled = self.pull().await?;
+        let pulled = self.update_images().await?;
         plan.binds.move_data(deployed, plan.node()).await?;
         let has_stopped = Box::pin(self.prepare_replacements(&pulled)).await?;
         // Each of them has stopped services.
@@ -228,6 +228,18 @@ impl Up<'_> {
             wait::report(&workload.title(), "Removed");
         }
         Ok(())
+    }
+
+    /// Records the pulled and the imported images. Returns the Deployments whose pods have other ones.
+    async fn update_images(&self) -> Result<BTreeSet<String>, anyhow::Error> {
+        let mut changed = self.pull().await?;
+
+        // An import may have moved a tag after `coracle compose pull`.
+        if !self.imports.entries.is_empty() {
+            self.imports.record(self.plan.deployed.objects()).await?;
+        }
+        changed.extend(self.imports.outdated.iter().cloned());
+        Ok(changed)
     }
 
     /// Returns the Deployments whose images have changed, now or by `coracle compose pull`.

@@ -3,6 +3,7 @@
 mod apply;
 mod args;
 mod attach;
+mod imports;
 
 pub use args::{CreateArgs, PULL_POLICIES, ScaleArgs, UpArgs};
 
@@ -15,7 +16,7 @@ use super::plan::{Plan, Purpose};
 use super::{backups, hidden_programs, orders, ports, restore, wait};
 use crate::{confirm, operation};
 use anyhow::ensure;
-use coracle_applications::images::project_node;
+use coracle_applications::images::{Present, project_node};
 use coracle_applications::wait::Goal;
 use coracle_applications::workload::Workload;
 use coracle_compose::Project;
@@ -147,6 +148,7 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
         live: &live,
         survey,
         outdated: Vec::new(),
+        imports: Present::default(),
         hides_pulls: args.create.quiet_pull || !context.display.shows_pulls(),
     };
     if args.create.no_recreate {
@@ -155,6 +157,7 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     if args.create.pull.as_deref() == Some("never") {
         up.check_images().await?;
     }
+    up.imports = Box::pin(up.newer_imports()).await?;
     Box::pin(up.guard_data()).await?;
     let settings = plan.changed_settings()?.unwrap_or_default();
     if args.create.dry_run {
@@ -227,6 +230,8 @@ struct Up<'a> {
     survey: Survey,
     /// The services that have changed, and that `--no-recreate` only starts.
     outdated: Vec<String>,
+    /// The imported images that the services lack.
+    imports: Present,
     hides_pulls: bool,
 }
 
@@ -336,7 +341,9 @@ impl Up<'_> {
             let change = match self.live.iter().find(|live| live.name() == wanted.name()) {
                 None => "be created",
                 Some(_)
-                    if self.survey.replaces_pods_of(wanted.name()) || self.is_forced(wanted) =>
+                    if self.survey.replaces_pods_of(wanted.name())
+                        || self.is_forced(wanted)
+                        || self.imports.outdated.contains(wanted.name()) =>
                 {
                     "be recreated"
                 }
