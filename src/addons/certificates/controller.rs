@@ -4,6 +4,7 @@
 //! certificate in memory between passes.
 
 use crate::acme::{NextReview, REVIEW_INTERVAL, REVIEW_INTERVAL_MIN};
+use crate::gateway_watches::GatewayWatches;
 use crate::job::{Context, Job};
 use crate::plan::{Cluster, Need};
 use crate::record::{self, Record};
@@ -83,7 +84,7 @@ struct Controller<'a> {
     cleaned: BTreeMap<String, Instant>,
     /// Errors that a job could not store in its record.
     unsaved: BTreeMap<String, Unsaved>,
-    /// The Secrets that Ingresses name.
+    /// The Secrets that Ingresses and Gateways name.
     targets: BTreeSet<String>,
     writes: BTreeMap<String, Writes>,
     next_pass: Instant,
@@ -101,7 +102,9 @@ pub async fn run(context: &Context) {
     let metadata_client = client.clone().with_metadata_only();
     let watch =
         |path: &str| informer_at::<Value>(&metadata_client, path.to_owned(), Scope::default());
-    let mut changes = select_all([store::INGRESSES, store::CLASSES, DEFINITIONS].map(watch));
+    let mut changes = select_all([store::INGRESSES, store::CLASSES].map(watch));
+    let mut definitions = watch(DEFINITIONS);
+    let mut gateways = GatewayWatches::default();
     let mut secrets = watch("/api/v1/secrets");
 
     let mut back_off = BackOff::default();
@@ -121,6 +124,11 @@ pub async fn run(context: &Context) {
     loop {
         tokio::select! {
             Some(_) = changes.next() => controller.wake_in(SETTLE),
+            Some(event) = definitions.next() => {
+                gateways.follow(&metadata_client, event);
+                controller.wake_in(SETTLE);
+            }
+            () = gateways.changed() => controller.wake_in(SETTLE),
             Some(event) = secrets.next() => controller.secret_changed(&event),
             Some(finished) = controller.jobs.next() => controller.finish(finished),
             () = tokio::time::sleep_until(controller.next_pass) => {
@@ -261,7 +269,7 @@ impl Controller<'_> {
     }
 
     async fn pass(&mut self) -> Result<(), Error> {
-        let all_wanted = store::wanted_secrets(self.client).await?;
+        let all_wanted = store::wanted_secrets(self.client, &self.context.settings).await?;
         let cluster = read_cluster(self.context).await?;
         self.targets = all_wanted.keys().cloned().collect();
         self.writes

@@ -226,7 +226,7 @@ impl Error {
                 "pass --eab-key-id and --eab-key-file to `coracle tls acme`"
             }
             Error::Refused { .. } if self.is_final() => {
-                "correct the Ingress's hosts, or the settings of `coracle tls acme`"
+                "correct the hosts of the Ingress, listener or route, or the settings of `coracle tls acme`"
             }
             Error::Validation { by_dns: false, .. } => {
                 "point the name's public A and AAAA records to this site and forward port 80 to a server, or use DNS-01"

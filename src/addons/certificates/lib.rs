@@ -1,14 +1,14 @@
-//! Fills and renews the TLS Secrets of Ingresses, from an ACME authority (RFC 8555) or a local one.
+//! Fills and renews the TLS Secrets of Ingresses and Gateways, from an ACME authority (RFC 8555) or a local one.
 //!
-//! Input: the settings of `coracle tls`, Ingresses and their Secrets. Output: those Secrets, and a report.
+//! Input: the settings of `coracle tls`, Ingresses, Gateways with their routes, and their Secrets. Output: those Secrets, and a report.
 //!
 //! Each set of names has one [`record::Record`] in `kube-system`, with its certificate, its open order and its recent
-//! history. The Ingresses' Secrets are copies, so deleting one orders nothing. `plan` and `schedule` decide,
+//! history. The Secrets that they name are copies, so deleting one orders nothing. `plan` and `schedule` decide,
 //! `controller` and `job` act.
 //!
 //! Invariants: whatever counts against a rate limit is recorded before it is requested. The search for a rejected name
 //! counts as one order. An order is due only if it is due by the authority's clock. A Secret is overwritten only while
-//! it has the certificate that we wrote, or that a user has handed over.
+//! it has the certificate that we wrote, or that a user has handed over. A Gateway needs a grant for a Secret in another namespace.
 //! Only the leader runs this, and without settings it costs one watch.
 
 mod acme;
@@ -18,6 +18,8 @@ mod controller;
 pub mod credentials;
 mod dns;
 mod error;
+mod gateway_watches;
+mod gateways;
 mod job;
 pub mod local;
 pub mod losses;
@@ -57,7 +59,7 @@ const DAY: i64 = 24 * HOUR;
 const DUTY: Duty = Duty {
     code: HostCode::CertificateNotRenewed,
     subject: Cow::Borrowed("ingresses"),
-    task: Cow::Borrowed("issue and renew the certificates of Ingresses"),
+    task: Cow::Borrowed("issue and renew the certificates of Ingresses and Gateways"),
     remedy: "check the settings with `coracle tls`, and set them again if they are damaged",
     is_urgent: true,
     timeout: Duration::from_mins(15),

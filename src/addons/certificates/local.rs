@@ -3,7 +3,7 @@
 use crate::certificate::Certificate;
 use crate::constraints::Constraints;
 use crate::record::Record;
-use crate::settings::{self, Issuer, Local};
+use crate::settings::{self, Issuer, Local, Settings};
 use crate::{DAY, Error, store};
 use coracle_client::Client;
 use coracle_object::json_fields::text;
@@ -175,9 +175,12 @@ impl Authority {
     }
 }
 
-/// Turns the local authority on, and creates it the first time. It is constrained to `domains` and the Ingresses' names without a dot.
+/// Turns the local authority on, and creates it the first time. It is constrained to `domains` and the wanted names without a dot.
 pub async fn enable(client: &Client, domains: Vec<String>) -> Result<Authority, Error> {
-    let wanted = store::wanted_secrets(client).await?.into_values();
+    // The settings decide only about wildcards, and all names below those have a dot.
+    let wanted = store::wanted_secrets(client, &Settings::default())
+        .await?
+        .into_values();
     let hosts: Vec<String> = wanted.flat_map(|wanted| wanted.hosts).collect();
 
     let secret = store::get(client, store::OWN_SECRETS, SECRET).await?;

@@ -12,7 +12,7 @@ pub async fn find(client: &Client, old: &Settings, new: &Settings) -> Result<Vec
     let records: Vec<Record> = records.iter().map(Record::read).collect();
 
     let mut lost = Vec::new();
-    for (id, wanted) in store::wanted_secrets(client).await? {
+    for (id, wanted) in store::wanted_secrets(client, new).await? {
         let secret = store::get(client, &target::collection(&id), target::name(&id)).await?;
         let target = Target::new(&id, &secret);
         if wanted.is_declined || target.owner != Owner::Coracle || target.leaf.is_none() {
@@ -38,7 +38,7 @@ pub async fn find(client: &Client, old: &Settings, new: &Settings) -> Result<Vec
 
 /// Whether an adopted Secret's certificate would give way to one that browsers do not trust.
 pub async fn by_adoption(client: &Client, settings: &Settings, id: &str) -> Result<bool, Error> {
-    let wanted = store::wanted_secrets(client)
+    let wanted = store::wanted_secrets(client, settings)
         .await?
         .remove(id)
         .unwrap_or_default();

@@ -136,15 +136,17 @@ impl Cluster<'_> {
         entry.state = State::Foreign;
         match target.owner {
             _ if wanted.is_declined => {
-                entry.reason =
-                    format!("an Ingress turns issuing off with the annotation {ANNOTATION}");
+                entry.reason = format!(
+                    "an Ingress or Gateway turns issuing off with the annotation {ANNOTATION}"
+                );
                 entry.advice = "remove the annotation".into();
             }
             Owner::Nobody if is_claimed => {
                 entry.reason =
                     "cert-manager's definitions are installed, so the Secret is left to it".into();
-                entry.advice =
-                    format!("let Coracle issue it: annotate the Ingress with {ANNOTATION}=true");
+                entry.advice = format!(
+                    "let Coracle issue it: annotate the Ingress or Gateway with {ANNOTATION}=true"
+                );
             }
             Owner::Nobody | Owner::Coracle => return false,
             Owner::CertManager if self.cert_manager.is_none() => {

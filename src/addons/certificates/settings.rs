@@ -143,6 +143,11 @@ impl Settings {
         self.acme.is_none() && self.local.is_none()
     }
 
+    /// Whether ACME's challenges are answered by DNS-01.
+    pub(crate) fn has_dns(&self) -> bool {
+        self.acme.as_ref().is_some_and(|acme| acme.dns.is_some())
+    }
+
     /// The configured authority that is responsible for `name`.
     pub(crate) fn issuer_for(&self, name: &str) -> Option<Issuer> {
         if let Some(local) = &self.local

@@ -1,6 +1,8 @@
 //! Reads and writes this crate's Secrets and ConfigMaps. A missing object is null.
 
 use crate::Error;
+use crate::gateways::Gateways;
+use crate::settings::Settings;
 use crate::wanted::{self, Wanted};
 use coracle_client::{Client, ClientError, ListParams, PatchType, encode_segment, optional};
 use coracle_ingress_rules::issuance::{REPORT_KEY, REPORT_NAME, Report};
@@ -108,15 +110,17 @@ pub(crate) async fn delete(
     optional(client.send_value(Method::DELETE, &path, None).await).map(drop)
 }
 
-/// The Secrets that Ingresses ask for, by `NAMESPACE/NAME`.
+/// The Secrets that Ingresses and Gateways ask for, by `NAMESPACE/NAME`.
 pub(crate) async fn wanted_secrets(
     client: &Client,
+    settings: &Settings,
 ) -> Result<BTreeMap<String, Wanted>, ClientError> {
     let classes = list(client, CLASSES, None).await?;
-    Ok(wanted::secrets(
-        &list(client, INGRESSES, None).await?,
-        &classes,
-    ))
+    let mut all = wanted::secrets(&list(client, INGRESSES, None).await?, &classes);
+    Gateways::read(client)
+        .await?
+        .add_secrets(settings, &mut all);
+    Ok(all)
 }
 
 /// `None` until the leader has written a readable one.

@@ -1,4 +1,4 @@
-//! The Secret that an Ingress names, and who keeps it.
+//! The Secret that an Ingress or a Gateway names, and who keeps it.
 
 use crate::certificate::Certificate;
 use crate::store;

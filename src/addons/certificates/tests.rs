@@ -24,7 +24,7 @@ fn names<T: FromIterator<String>>(text: &str) -> T {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
-fn settings(parts: &str) -> Settings {
+pub fn settings(parts: &str) -> Settings {
     let dns = parts.contains("dns").then(|| {
         DnsProvider::Cloudflare(Cloudflare {
             api: String::new(),

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// With `true`, Coracle fills its TLS Secrets whatever its class or cert-manager say. With any other value it leaves
 /// them alone.
-/// - On: Ingress
+/// - On: Ingress, Gateway
 /// - Set by: Editor
 /// - Section: Names that you set
 pub const ANNOTATION: &str = "coracle.dev/issue-certificates";
@@ -22,7 +22,7 @@ const CERT_MANAGER_ANNOTATIONS: [&str; 3] = [
 /// As at Let's Encrypt.
 pub const NAMES_MAX: usize = 100;
 
-/// What all Ingresses together say about a Secret.
+/// What all Ingresses and Gateways together say about a Secret.
 #[derive(Default)]
 pub struct Wanted {
     pub hosts: BTreeSet<String>,
@@ -31,17 +31,48 @@ pub struct Wanted {
     pub asks_cert_manager: bool,
 }
 
+/// What the annotations of one Ingress or Gateway say.
+#[derive(Clone, Copy)]
+pub struct Choice {
+    /// The value of [`ANNOTATION`].
+    issues: Option<bool>,
+    asks_cert_manager: bool,
+}
+
+impl Choice {
+    /// `is_ours`: the built-in ingress serves the object. `None`: its Secrets are not our concern.
+    pub fn of(object: &Value, is_ours: bool) -> Option<Choice> {
+        let annotation = |key: &str| object.field(["metadata", "annotations", key]).as_str();
+        let issues = annotation(ANNOTATION).map(|value| value.eq_ignore_ascii_case("true"));
+        let asks_cert_manager = CERT_MANAGER_ANNOTATIONS
+            .iter()
+            .any(|key| annotation(key).is_some_and(|value| value != "false"));
+
+        let is_leaving = present(object, "/metadata/deletionTimestamp");
+        (!is_leaving && (is_ours || issues == Some(true))).then_some(Choice {
+            issues,
+            asks_cert_manager,
+        })
+    }
+}
+
+impl Wanted {
+    pub fn add<'a>(&mut self, choice: Choice, hosts: impl IntoIterator<Item = &'a str>) {
+        self.hosts
+            .extend(hosts.into_iter().map(str::to_ascii_lowercase));
+        self.is_declined |= choice.issues == Some(false);
+        self.is_demanded |= choice.issues == Some(true);
+        self.asks_cert_manager |= choice.asks_cert_manager;
+    }
+}
+
 /// By `NAMESPACE/NAME`.
 pub fn secrets(ingresses: &[Value], classes: &[Value]) -> BTreeMap<String, Wanted> {
     let mut all: BTreeMap<String, Wanted> = BTreeMap::new();
     for ingress in ingresses {
-        let annotation = |key: &str| ingress.field(["metadata", "annotations", key]).as_str();
-        let choice = annotation(ANNOTATION).map(|value| value.eq_ignore_ascii_case("true"));
-        if present(ingress, "/metadata/deletionTimestamp")
-            || !(choice == Some(true) || is_ours(ingress, classes.iter()))
-        {
+        let Some(choice) = Choice::of(ingress, is_ours(ingress, classes.iter())) else {
             continue;
-        }
+        };
 
         for tls in list(ingress, "/spec/tls") {
             let name = text(tls, "/secretName");
@@ -51,14 +82,7 @@ pub fn secrets(ingresses: &[Value], classes: &[Value]) -> BTreeMap<String, Wante
             let wanted = all
                 .entry(format!("{}/{name}", text(ingress, "/metadata/namespace")))
                 .or_default();
-            wanted
-                .hosts
-                .extend(hosts(ingress, tls).into_iter().map(str::to_ascii_lowercase));
-            wanted.is_declined |= choice == Some(false);
-            wanted.is_demanded |= choice == Some(true);
-            wanted.asks_cert_manager |= CERT_MANAGER_ANNOTATIONS
-                .iter()
-                .any(|key| annotation(key).is_some_and(|value| value != "false"));
+            wanted.add(choice, hosts(ingress, tls));
         }
     }
     all
@@ -90,7 +114,7 @@ fn hosts<'a>(ingress: &'a Value, tls: &'a Value) -> Vec<&'a str> {
 /// Why a certificate cannot have a name.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Omission {
-    #[error("the Ingress names no host")]
+    #[error("no Ingress, listener or accepted route names a host")]
     NoHosts,
     #[error("{0} is an address, and certificates are issued only for names")]
     Address(String),
@@ -109,13 +133,15 @@ pub enum Omission {
 impl Omission {
     pub fn advice(&self) -> &'static str {
         match self {
-            Omission::NoHosts | Omission::Address(_) => "list host names in the Ingress's `tls`",
+            Omission::NoHosts | Omission::Address(_) => {
+                "list host names in the Ingress's `tls`, or give the listener or its routes a hostname"
+            }
             Omission::Private(_) => "run `coracle tls local`",
             Omission::Public(_) => {
                 "list its domain in `coracle tls local --domain DOMAIN,…`, or run `coracle tls acme --agree-tos`"
             }
             Omission::Mixed(_) | Omission::TooMany => {
-                "split the entry in the Ingress's `tls`, with another `secretName` for each part"
+                "split the entry in the Ingress's `tls` or the listener, with another Secret for each part"
             }
             Omission::Wildcard(_) => {
                 "pass --cloudflare-token-file or --rfc2136-server to `coracle tls acme`, or list the hosts"
@@ -133,10 +159,6 @@ pub struct Request {
 
 pub fn request(hosts: &BTreeSet<String>, settings: &Settings) -> Request {
     let is_address = |host: &str| host.parse::<std::net::IpAddr>().is_ok();
-    let has_dns = settings
-        .acme
-        .as_ref()
-        .is_some_and(|acme| acme.dns.is_some());
     let is_public = hosts
         .iter()
         .any(|host| !is_address(host) && settings.issuer_for(host) == Some(Issuer::Acme));
@@ -156,7 +178,7 @@ pub fn request(hosts: &BTreeSet<String>, settings: &Settings) -> Request {
             None if is_private(&host) => omission = Some(Omission::Private(host)),
             None => omission = Some(Omission::Public(host)),
             Some(own) if own != issuer => omission = Some(Omission::Mixed(host)),
-            Some(Issuer::Acme) if host.starts_with('*') && !has_dns => {
+            Some(Issuer::Acme) if host.starts_with('*') && !settings.has_dns() => {
                 omission = Some(Omission::Wildcard(host));
             }
             Some(_) if names.len() == NAMES_MAX => omission = Some(Omission::TooMany),

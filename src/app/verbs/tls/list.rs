@@ -27,7 +27,7 @@ pub async fn print(client: &Client, table: TableArgs) -> Result<(), anyhow::Erro
             "The leader has not reported yet. If that lasts, run `coracle status`, and upgrade all servers."
         ),
         Some(report) if report.secrets.is_empty() => eprintln!(
-            "No Ingress of the built-in ingress (`coracle up --ingress`) has `tls` with a `secretName`."
+            "No Ingress or Gateway of the built-in ingress (`coracle up --ingress`) names a TLS Secret."
         ),
         Some(_) => {}
     }

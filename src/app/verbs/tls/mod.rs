@@ -1,4 +1,4 @@
-//! `coracle tls`: sets the authorities that fill the Ingresses' Secrets, and shows their certificates.
+//! `coracle tls`: sets the authorities that fill the Secrets of Ingresses and Gateways, and shows their certificates.
 
 mod acme;
 mod consent;
@@ -46,12 +46,12 @@ enum TlsVerb {
         #[command(flatten)]
         consent: Consent,
     },
-    /// List the TLS Secrets of Ingresses in all namespaces, and say why a certificate is missing.
+    /// List the TLS Secrets of Ingresses and Gateways in all namespaces, and say why a certificate is missing.
     #[command(visible_alias = "list")]
     Ls(TableArgs),
     /// Get a new certificate now, or retry a failed order. Only the authority's own rate limits still apply.
     Renew {
-        /// The `secretName` of an Ingress: NAME or NAMESPACE/NAME.
+        /// The Secret of an Ingress or a Gateway: NAME or NAMESPACE/NAME.
         #[arg(required_unless_present = "all")]
         secret: Option<String>,
         /// Every certificate that Coracle keeps, in all namespaces. Each gets a new key.
@@ -79,7 +79,7 @@ enum TlsVerb {
 
 #[derive(Debug, clap::Args)]
 struct SecretArg {
-    /// The `secretName` of an Ingress: NAME or NAMESPACE/NAME.
+    /// The Secret of an Ingress or a Gateway: NAME or NAMESPACE/NAME.
     secret: String,
 }
 
@@ -288,10 +288,9 @@ fn describe_local(domains: &[String], constraints: Option<&Constraints>) -> Stri
 async fn renew(client: &Client, id: &str) -> Result<(), anyhow::Error> {
     ensure!(!load(client).await?.is_off(), OFF);
     let report = store::report(client).await?.unwrap_or_default();
-    let entry = report
-        .secrets
-        .get(id)
-        .with_context(|| format!("no Ingress has the TLS Secret {id}; see `coracle tls ls`"))?;
+    let entry = report.secrets.get(id).with_context(|| {
+        format!("no Ingress or Gateway has the TLS Secret {id}; see `coracle tls ls`")
+    })?;
     ensure!(
         !entry.record.is_empty(),
         "{}; {}",
