@@ -281,6 +281,8 @@ mod tests {
         let leaving = [
             ("Deployment", "operator", as_account("operator")),
             ("Deployment", "web", as_account("")),
+            ("Gateway", "gate", json!({})),
+            ("HTTPRoute", "path", json!({})),
             ("Ingress", "door", json!({})),
             ("NetworkPolicy", "policy", json!({})),
             ("RoleBinding", "person", for_subject("User")),
@@ -295,6 +297,7 @@ mod tests {
             ("v1", "PersistentVolumeClaim", ""),
             ("v1", "Namespace", ""),
             ("helm.cattle.io/v1", "HelmChartConfig", ""),
+            ("gateway.networking.k8s.io/v1", "Gateway", ""),
             (
                 "helm.cattle.io/v1",
                 "HelmChart",

@@ -3,6 +3,7 @@
 use crate::compose::release::{Declared, ReleaseLoader};
 use crate::compose::{self, ProjectSource};
 use crate::manifest::ObjectId;
+use crate::order::{routes_last, sort_objects};
 use crate::{charts, documents};
 use anyhow::{Context, ensure};
 use coracle_kustomize::{self as kustomize, Budget, Found};
@@ -194,7 +195,7 @@ impl Reader {
         let folder = path.parent().unwrap_or(path);
         let mut rendered = Rendered::default();
         if is_kustomization {
-            rendered.objects = self.build(folder, &budget)?;
+            rendered.objects = routes_last(self.build(folder, &budget)?);
         } else if compose::is_default_file(path) {
             // The folder's other files stay entries, or adding this one would delete their objects.
             rendered = ProjectSource::new(folder, folder)?.read(self, &budget)?;
@@ -326,11 +327,6 @@ impl Reader {
             self.directories.borrow_mut().insert(found);
         }
     }
-}
-
-/// Sorts objects for applying. The Deployments of Compose projects come last, each after its dependencies.
-pub fn sort_objects(objects: Vec<Value>) -> Vec<Value> {
-    coracle_compose::plan::sort(kustomize::sort_objects(objects))
 }
 
 fn kustomization_in(paths: &[PathBuf]) -> Option<&Path> {

@@ -24,6 +24,7 @@ mod folder;
 pub mod kept;
 pub mod manifest;
 pub mod objects;
+pub mod order;
 pub mod other_kinds;
 pub mod outline;
 pub mod redact;
@@ -31,7 +32,8 @@ pub mod redact;
 mod sync;
 pub mod warnings;
 
-pub use folder::{Rendered, checksum, sort_objects};
+pub use folder::{Rendered, checksum};
+pub use order::sort_objects;
 #[cfg(target_os = "linux")]
 pub use sync::{Settings, run};
 

@@ -7,6 +7,7 @@
 use crate::charts;
 use crate::kept::owners_of_data;
 use crate::manifest::{Manifest, ObjectId};
+use crate::order::{is_route, routes_last};
 use crate::redact::redact;
 use coracle_client::back_off::BackOff;
 use coracle_client::batch::Write;
@@ -320,7 +321,9 @@ impl<'a> Objects<'a> {
     ) -> Vec<(ObjectId, ObjectError)> {
         let order =
             |id: &ObjectId| json!({"apiVersion": id.api_version, "kind": id.kind, "id": id});
-        let sorted = coracle_kustomize::sort_objects(ids.iter().map(order).collect());
+        let sorted = routes_last(coracle_kustomize::sort_objects(
+            ids.iter().map(order).collect(),
+        ));
         let read = |one: Value| serde_json::from_value(one.field("id").clone()).ok();
         ids = sorted.into_iter().filter_map(read).collect();
         let owners = match owners_of_data(self.client).await {
@@ -331,10 +334,11 @@ impl<'a> Objects<'a> {
             }
         };
 
-        let mut left = Vec::new();
+        let mut left: Vec<(ObjectId, ObjectError)> = Vec::new();
         while let Some(id) = ids.pop() {
+            let may_guard_route = !is_route(&id) && left.iter().any(|(id, _)| is_route(id));
             // Custom resources may need their operator and its rights until they are gone.
-            if !left.is_empty() && is_needed_by_others(&id.kind) {
+            if may_guard_route || !left.is_empty() && is_needed_by_others(&id.kind) {
                 left.push((
                     id.clone(),
                     ObjectError::waiting(&id, "waits for the others"),

@@ -8,7 +8,7 @@ pub fn hint(api_version: &str) -> &'static str {
             "; unlike k3s, Coracle does not bring Traefik: install its chart, or write an Ingress"
         }
         "gateway.networking.k8s.io" => {
-            "; Gateway API is not built in: install it with a controller, or write an Ingress"
+            "; apply Gateway API's definitions (its standard-install.yaml) first, and servers with --ingress serve its routes"
         }
         "metallb.io" => {
             "; instead of MetalLB, you can give the pool to `coracle up --load-balancer-addresses`"
