@@ -49,6 +49,7 @@ fn immutable_fields(old: &Value) -> &'static [&'static str] {
             "/volumeBindingMode",
         ],
         "PriorityClass" => &["/value"],
+        "GatewayClass" => &["/spec/controllerName"],
         "IngressClass" => &["/spec/controller"],
         "RuntimeClass" => &["/handler"],
         "CustomResourceDefinition" => &["/spec/scope", "/spec/names/kind"],

@@ -10,10 +10,13 @@ use http::Method;
 use serde_json::{Value, json};
 
 /// Objects of other kinds may hold data of the site, or have immutable fields.
-pub const KINDS: [&str; 6] = [
+pub const KINDS: [&str; 9] = [
     "CronJob",
     "DaemonSet",
     "Deployment",
+    "GRPCRoute",
+    "Gateway",
+    "HTTPRoute",
     "Ingress",
     "Service",
     "StatefulSet",

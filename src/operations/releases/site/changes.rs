@@ -7,7 +7,7 @@ use super::observe::{has_ready_pod, pods_of};
 use super::overlap::{FIRST_STAGE, Overlap, Switch};
 use super::plan::{Plan, is_from_release, is_same, must_be_replaced};
 use super::store::{Stored, collection, delete};
-use super::{adoption, node_ports, removal, versions};
+use super::{adoption, gateway_routes, node_ports, removal, versions};
 use coracle_channel::pod_specs::{is_job, name_of, spec_checksum, template};
 use coracle_channel::site_objects::{get, send};
 use coracle_client::{Client, ClientError, PatchType, object_path};
@@ -88,6 +88,10 @@ impl<'a> Changes<'a> {
         let mut objects: Vec<&Value> = self.plan.objects.iter().collect();
         objects.retain(|object| !overlap.postpones(object));
         objects.sort_by_key(|object| (text(object, "/kind") != "Namespace", !is_policy(object)));
+        // A guard may move from a Gateway to its routes.
+        objects.sort_by_cached_key(|object| {
+            text(object, "/kind") == "Gateway" && gateway_routes::may_guard_less(self.plan, object)
+        });
 
         let mut first_error = None;
         for object in objects {

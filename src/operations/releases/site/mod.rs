@@ -13,6 +13,7 @@ mod dry_run;
 mod error;
 mod evidence;
 mod follower;
+mod gateway_routes;
 mod holds;
 pub(crate) mod inventory;
 mod judge;

@@ -3,6 +3,7 @@
 //! That is the first stage of a trial. The second stage runs without them, and so shows whether the release needs one.
 
 use super::conflicts;
+use super::gateway_routes::{self, is_route};
 use super::network_policies::selects;
 use super::plan::Plan;
 use coracle_channel::pod_specs::{name_of, template};
@@ -39,7 +40,7 @@ pub struct Overlap<'a> {
     pub switches: Vec<Switch<'a>>,
 }
 
-/// A Service or an Ingress of the release that takes traffic away from the old pods.
+/// A Service, an Ingress or a route of the release that takes traffic away from the old pods.
 pub struct Switch<'a> {
     pub object: &'a Value,
     /// It is applied when each of these Services selects a ready pod.
@@ -77,6 +78,11 @@ fn dropped(plan: &Plan) -> impl Iterator<Item = &Value> {
         .filter(|object| plan.removed.contains(&ObjectId::of(object)))
 }
 
+/// `None`: the release creates the object, or leaves it as it is.
+fn before<'a>(plan: &'a Plan, object: &Value) -> Option<&'a Value> {
+    plan.saved.iter().find(|saved| name(saved) == name(object))
+}
+
 /// The dropped workloads whose pods must be gone before the release is applied.
 pub fn predecessors(plan: &Plan) -> Vec<&Value> {
     dropped(plan)
@@ -102,15 +108,20 @@ fn needs_ready_pods(service: &Value) -> bool {
         && !boolean(service, "/spec/publishNotReadyAddresses")
 }
 
-fn routes_to(ingress: &Value, service: &Value) -> bool {
+/// `route` is an Ingress, or a route of Gateway API.
+fn routes_to(route: &Value, service: &Value) -> bool {
     let service = name(service);
-    let mut backends = list(ingress, "/spec/rules")
+    if is_route(route) {
+        return gateway_routes::backends(route).any(|backend| backend == service);
+    }
+
+    let mut backends = list(route, "/spec/rules")
         .iter()
         .flat_map(|rule| list(rule, "/http/paths"))
         .map(|path| text(path, "/backend/service/name"))
-        .chain([text(ingress, "/spec/defaultBackend/service/name")]);
+        .chain([text(route, "/spec/defaultBackend/service/name")]);
     service.kind == "Service"
-        && service.namespace == name(ingress).namespace
+        && service.namespace == name(route).namespace
         && backends.any(|backend| backend == service.name)
 }
 
@@ -141,11 +152,15 @@ impl<'a> Overlap<'a> {
 
     pub fn of(plan: &'a Plan) -> Overlap<'a> {
         let predecessors = predecessors(plan);
+        let stays_guarded = gateway_routes::stay_guarded(plan);
         let may_stay = |object: &&Value| match template(object) {
             // A second start would repeat a project's one-shots.
             _ if is_planned(object) => false,
             // A renamed CronJob would run twice.
             Some(_) => !is_kind(object, "CronJob") && !predecessors.contains(object),
+            None if is_route(object) => stays_guarded(object),
+            // A route of the release may get another guard in its place.
+            None if gateway_routes::is_policy(object) => true,
             None => {
                 PASSIVE_KINDS.contains(&text(object, "/kind"))
                     && coracle_channel::binding::is_built_in(object)
@@ -164,16 +179,25 @@ impl<'a> Overlap<'a> {
             overlap.switches = plan
                 .objects
                 .iter()
+                .filter(|object| {
+                    !is_route(object) || before(plan, object).is_some_and(&stays_guarded)
+                })
                 .filter_map(|object| overlap.switch(plan, object))
                 .collect();
         }
+
+        let switches = overlap.switches.iter();
+        let postponed = switches.filter_map(|switch| before(plan, switch.object));
+        let mut old_routes: Vec<&Value> = postponed.chain(overlap.retained.clone()).collect();
+        old_routes.retain(|object| is_route(object));
+        let dropped: Vec<&Value> = dropped(plan).collect();
+        (overlap.retained).extend(gateway_routes::needed_by(&old_routes, &dropped));
         overlap
     }
 
     fn switch(&self, plan: &'a Plan, object: &'a Value) -> Option<Switch<'a>> {
-        let before = || plan.saved.iter().find(|saved| name(saved) == name(object));
-        if is_kind(object, "Ingress") {
-            let before = before()?;
+        if is_kind(object, "Ingress") || is_route(object) {
+            let before = before(plan, object)?;
             let backends = plan
                 .objects
                 .iter()
@@ -198,7 +222,7 @@ impl<'a> Overlap<'a> {
             .copied()
             .filter(|old| conflicts::of_services(old, object));
         let replaces: Vec<ObjectId> = replaced.map(ObjectId::of).collect();
-        let has_new_selector = before()
+        let has_new_selector = before(plan, object)
             .is_some_and(|before| map(before, "/spec/selector") != map(object, "/spec/selector"));
         (has_new_selector || !replaces.is_empty()).then(|| Switch {
             object,

@@ -7,7 +7,7 @@ use crate::site::overlap::{Overlap, successors};
 use crate::site::plan::{Plan, Survey, Wanted};
 use crate::site::state::{State, Verdict};
 use coracle_channel::pod_specs::name;
-use coracle_manifests::manifest::RELEASE;
+use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::ORIGIN;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn plan(mut before: Vec<Value>, after: Vec<Value>) -> Plan {
     let mut survey = Survey::default();
     for object in after {
         let live = before
-            .extract_if(.., |old| old["metadata"] == object["metadata"])
+            .extract_if(.., |old| ObjectId::of(old) == ObjectId::of(&object))
             .next();
         survey.wanted.push(Wanted {
             live,
@@ -122,6 +122,60 @@ fn routes_wait_for_their_new_pods() {
     assert_eq!(postponed, [true, true, false, true]);
     assert_eq!(overlap.switches[0].replaces, plan.removed);
     assert_eq!(overlap.switches[2].backends, [&plan.objects[0]]);
+}
+
+fn of_gateway_api(kind: &str, name: &str, spec: &Value) -> Value {
+    object("gateway.networking.k8s.io/v1", kind, name, spec)
+}
+
+fn route(name: &str, gateway: &str, service: &str) -> Value {
+    let rules = json!([{"backendRefs": [{"name": service}]}]);
+    let spec = json!({"parentRefs": [{"name": gateway}], "rules": rules});
+    of_gateway_api("HTTPRoute", name, &spec)
+}
+
+#[test]
+#[rustfmt::skip]
+fn an_old_route_serves_on_with_all_its_guards_or_not_at_all() {
+    let service = |name: &str| object("v1", "Service", name, &json!({"selector": {"app": name}}));
+    let gateway = |name: &str| of_gateway_api("Gateway", name, &json!({"gatewayClassName": "class"}));
+    let guarded = |name: &str| {
+        let mut gateway = gateway(name);
+        gateway["metadata"]["annotations"]["nginx.ingress.kubernetes.io/auth-secret"] = json!("users");
+        gateway
+    };
+    let policy = |target: &str| {
+        let targets = json!([{"group": "gateway.networking.k8s.io", "kind": "HTTPRoute", "name": target}]);
+        object("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy", "policy", &json!({"targetRefs": targets}))
+    };
+    let [class, grant] = [("GatewayClass", "class"), ("ReferenceGrant", "grant")].map(|(kind, name)| of_gateway_api(kind, name, &Value::Null));
+    let (old, moved) = (|| route("web", "door", "old"), || route("web", "door", "new"));
+
+    for (case, before, after, retained, postponed) in [
+        ("all is dropped", vec![old(), gateway("door"), gateway("idle"), class, grant.clone(), policy("web")], vec![], "class door grant policy web", ""),
+        ("a new backend", vec![old(), service("old")], vec![moved(), service("new")], "old", "web"),
+        ("also a new Gateway", vec![old(), service("old"), gateway("door")], vec![route("web", "gate", "new"), gateway("gate")], "door old", "web"),
+        ("only a new Gateway", vec![old(), gateway("door"), grant], vec![route("web", "gate", "old"), gateway("gate")], "", ""),
+        ("its policy is dropped", vec![old(), policy("web")], vec![moved()], "policy", ""),
+        ("its policy moves on", vec![old(), policy("web")], vec![policy("other")], "", ""),
+        ("its Gateway opens", vec![old(), guarded("door")], vec![gateway("door")], "", ""),
+        ("its Gateway closes", vec![old(), gateway("door")], vec![guarded("door")], "web", ""),
+        ("another Gateway opens", vec![old(), guarded("gate")], vec![gateway("gate")], "web", ""),
+        ("it takes the guard over", vec![old(), service("old"), guarded("door")], vec![moved(), gateway("door")], "old", ""),
+    ] {
+        let plan = plan(before, after);
+        let overlap = Overlap::of(&plan);
+        let names = |objects: Vec<&Value>| {
+            let mut names: Vec<&str> = objects.iter().filter_map(|object| object["metadata"]["name"].as_str()).collect();
+            names.sort_unstable();
+            names.join(" ")
+        };
+        assert_eq!(names(overlap.retained.clone()), retained, "{case}");
+        assert_eq!(names(overlap.switches.iter().map(|switch| switch.object).collect()), postponed, "{case}");
+    }
+
+    let plan = plan(vec![old(), service("old")], vec![moved(), service("new"), service("other")]);
+    assert_eq!(Overlap::of(&plan).switches[0].backends, [&service("new")]);
 }
 
 #[test]

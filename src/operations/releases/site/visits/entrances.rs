@@ -1,11 +1,14 @@
 //! Finds the published ports and routes of live objects, and where HTTP is known to be spoken. No I/O.
 
+use crate::site::gateway_routes::target;
 use coracle_channel::pod_specs::name_of;
 use coracle_diagnosis::cluster::is_ignored;
 use coracle_diagnosis::problem::ObjectName;
+use coracle_ingress_rules::gateway::Kind;
 use coracle_manifests::manifest::ObjectId;
 use coracle_object::json_fields::{Fields, integer, list, text};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 const HTTP_PORT: i64 = 80;
@@ -20,8 +23,19 @@ pub struct Entrance {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Way {
-    Port { address: SocketAddr, is_http: bool },
-    Route { host: String, path: String },
+    Port {
+        address: SocketAddr,
+        is_http: bool,
+    },
+    Route {
+        host: String,
+        path: String,
+    },
+    /// All rules of a route of Gateway API. `owner` is the proxy's name for it.
+    GatewayRoute {
+        namespace: String,
+        owner: String,
+    },
 }
 
 fn is_tcp(port: &Value) -> bool {
@@ -160,10 +174,92 @@ pub fn of_ingress(ingress: &Value) -> Vec<Entrance> {
     routes.into_iter().map(entrance).collect()
 }
 
+/// Its hosts and paths have the names that an Ingress gives them, so a route must answer where its predecessor has.
+pub fn of_gateway_route(kind: Kind, route: &Value) -> Vec<Entrance> {
+    if is_ignored(route) {
+        return Vec::new();
+    }
+    let paths: BTreeSet<&str> = (list(route, "/spec/rules").iter())
+        .flat_map(|rule| list(rule, "/matches"))
+        .filter_map(|one| one.field(["path", "value"]).as_str())
+        .collect();
+    let paths = if paths.is_empty() {
+        ["/"].into()
+    } else {
+        paths
+    };
+    let title = if kind == Kind::GrpcRoute {
+        "the gRPC route"
+    } else {
+        "the route"
+    };
+
+    let hosts = list(route, "/spec/hostnames");
+    let mut names = BTreeSet::new();
+    for path in paths {
+        names.extend(
+            hosts
+                .iter()
+                .map(|host| format!("{title} {}{path}", text(host, ""))),
+        );
+
+        // It has the hosts of its listeners.
+        for parent in list(route, "/spec/parentRefs")
+            .iter()
+            .filter(|_| hosts.is_empty())
+        {
+            let ObjectName {
+                kind,
+                namespace,
+                name,
+                ..
+            } = target(route, parent, "Gateway");
+            let listener = parent.field("sectionName").as_str();
+            let listener = listener.map_or_default(|name| format!("listener {name} of "));
+            names.insert(format!(
+                "{title} {path} at {listener}{kind} {namespace}/{name}"
+            ));
+        }
+    }
+
+    let object = name_of(&ObjectId::of(route));
+    let entrance = |name| Entrance {
+        name,
+        object: object.clone(),
+        way: Way::GatewayRoute {
+            namespace: object.namespace.clone(),
+            owner: kind.owner(&object.name),
+        },
+    };
+    names.into_iter().map(entrance).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    #[rustfmt::skip]
+    fn a_route_has_the_entrances_of_the_ingress_that_it_replaces() {
+        let ingress = json!({"spec": {"rules": [{"host": "a.test", "http": {"paths": [{"path": "/api"}]}}]}});
+        let inherited = of_ingress(&ingress).remove(0).name;
+        let rules = json!([{"matches": [{"path": {"value": "/api"}}, {"path": {"value": "/api"}, "method": "PUT"}]}]);
+        let parents = json!([{"name": "door", "namespace": "net", "sectionName": "tls"}]);
+
+        for (kind, spec, name, owner) in [
+            (Kind::HttpRoute, json!({"hostnames": ["a.test"], "rules": rules, "parentRefs": parents}), inherited.as_str(), "httproute/web"),
+            (Kind::HttpRoute, json!({"rules": rules, "parentRefs": parents}), "the route /api at listener tls of Gateway net/door", "httproute/web"),
+            (Kind::GrpcRoute, json!({"hostnames": ["a.test"]}), "the gRPC route a.test/", "grpcroute/web"),
+        ] {
+            let mut route = json!({"kind": kind.name(), "metadata": {"namespace": "shop", "name": "web"}, "spec": spec});
+            let found: Vec<_> = of_gateway_route(kind, &route).into_iter().map(|one| (one.name, one.way)).collect();
+            assert_eq!(found, [(name.to_owned(), Way::GatewayRoute { namespace: "shop".into(), owner: owner.into() })]);
+
+            route["metadata"]["annotations"] = json!({"coracle.dev/ignore-health": "true"});
+            assert_eq!(of_gateway_route(kind, &route), []);
+        }
+    }
 
     #[test]
     fn http_is_sent_only_where_it_is_known() {

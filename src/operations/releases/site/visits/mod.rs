@@ -3,6 +3,7 @@
 mod entrances;
 
 use super::Site;
+use super::gateway_routes::route_kind;
 use super::judge::{Fault, UNANSWERED};
 use super::observe::{pods_of, selected_pods};
 use coracle_channel::pod_specs::{containers, template};
@@ -96,14 +97,16 @@ async fn find(site: &Site, objects: &[ObjectId]) -> Result<Vec<Entrance>, Client
             id.kind.as_str(),
             "Service" | "Ingress" | "Deployment" | "StatefulSet" | "DaemonSet" | "Pod"
         );
-        if !may_publish {
+        if !may_publish && route_kind(id).is_none() {
             continue;
         }
         let Some(live) = api.get(id).await? else {
             continue;
         };
 
-        if id.kind == "Ingress" {
+        if let Some(kind) = route_kind(id) {
+            found.extend(entrances::of_gateway_route(kind, &live));
+        } else if id.kind == "Ingress" {
             found.extend(entrances::of_ingress(&live));
         } else if matches!(text(&live, "/spec/type"), "LoadBalancer" | "NodePort")
             && present(&live, "/spec/selector")
@@ -141,18 +144,25 @@ fn running(mut pods: Vec<Value>) -> Vec<Value> {
 type Visit = Option<Result<(), String>>;
 
 async fn visit_all(site: &Site, entrances: Vec<Entrance>) -> Vec<(Entrance, Visit)> {
-    let visits = entrances.into_iter().map(|entrance| async {
-        let visit = tokio::time::timeout(TIMEOUT, Box::pin(visit(site, &entrance.way))).await;
+    // One trial covers all entrances of a route of Gateway API.
+    let groups = entrances.chunk_by(|one, next| one.way == next.way);
+    let groups: Vec<Vec<Entrance>> = groups.map(<[Entrance]>::to_vec).collect();
+    let visits = groups.into_iter().map(|group| async {
+        let way = group.first().map(|entrance| &entrance.way);
+        let visit =
+            tokio::time::timeout(TIMEOUT, Box::pin(async { visit(site, way?).await })).await;
         let late = |_| {
             Some(Err(format!(
                 "it does not answer within {} s",
                 TIMEOUT.as_secs()
             )))
         };
-        (entrance, visit.unwrap_or_else(late))
+        let visit = visit.unwrap_or_else(late);
+        futures::stream::iter(group.into_iter().map(move |one| (one, visit.clone())))
     });
     futures::stream::iter(visits)
         .buffered(CONCURRENT_MAX)
+        .flatten()
         .collect()
         .await
 }
@@ -160,6 +170,9 @@ async fn visit_all(site: &Site, entrances: Vec<Entrance>) -> Vec<(Entrance, Visi
 async fn visit(site: &Site, way: &Way) -> Visit {
     match way {
         Way::Route { host, path } => site.routes.try_route(host, path).await,
+        Way::GatewayRoute { namespace, owner } => {
+            site.routes.try_gateway_route(namespace, owner).await
+        }
         Way::Port { address, is_http } => Some(match request(*address, *is_http).await {
             Ok(Some(status)) if is_failure(status) => Err(format!("it answers {status}")),
             Ok(_) => Ok(()),
