@@ -2,6 +2,7 @@
 
 use crate::cluster_upgrades::{STAMP, small_program};
 use crate::common::background::Background;
+use crate::common::gateway::define_kinds;
 use crate::common::host::require_programs;
 use crate::common::{CommandResult, TestNode, eventually, program, run, seen};
 use crate::health::receiver::Receiver;
@@ -357,6 +358,22 @@ const WEB_NEEDS: &str = r"
 {apiVersion: v1, kind: ConfigMap, metadata: {name: held, finalizers: [example.com/cleanup]}}
 ";
 
+/// Only 8080 is a port of the pod.
+const WEB_ROUTE: &str = r"
+---
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{name: a, port: 8080}, {name: b, port: 81}]}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: door}
+spec: {gatewayClassName: coracle, listeners: [{name: http, protocol: HTTP, port: 80}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: web}
+spec: {parentRefs: [{name: GATEWAY}], hostnames: [web.test], rules: [{backendRefs: [{name: web, port: PORT}]}]}
+";
+
 fn a_trial_survives_a_bad_rename_a_rollout_undo_and_a_finalizer() {
     let files = tempfile::tempdir().unwrap();
     let release = |arguments: &str| {
@@ -386,6 +403,7 @@ fn a_trial_survives_a_bad_rename_a_rollout_undo_and_a_finalizer() {
         format!("--release-channel={}/channel", files.path().display()),
         format!("--release-key={}", key.trim()),
         "--release-interval=1".to_owned(),
+        "--ingress".to_owned(),
     ];
     site.up();
     let await_log =
@@ -420,8 +438,22 @@ fn a_trial_survives_a_bad_rename_a_rollout_undo_and_a_finalizer() {
     await_status(site, "waits for the finalizer example.com/cleanup");
     site.kubectl(&["get", "serviceaccount/web"]).must();
 
-    build(["web", "default", ""], "", 600);
+    define_kinds(site);
+    let route = |gateway, port| WEB_ROUTE.replace("GATEWAY", gateway).replace("PORT", port);
+    build(["web", "default", ""], &route("door", "8080"), 600);
     await_log("release 5 is ready");
     site.kubectl(&["get", "serviceaccount/web"])
         .must_fail_with("not found");
+
+    // The route's conditions show the first fault, and only a visit the second.
+    build(["web", "default", ""], &route("typo", "8080"), 1);
+    await_log("undoing release 6, because HTTPRoute default/web");
+    build(["web", "default", ""], &route("door", "81"), 1);
+    await_status(site, "the route web.test/ has worked before");
+    site.wait_for(
+        "default",
+        "httproute/web",
+        "{..backendRefs[0].port}",
+        "8080",
+    );
 }

@@ -1,4 +1,4 @@
-//! The cluster fills and renews the TLS Secrets of Ingresses.
+//! The cluster fills and renews the TLS Secrets of Ingresses and Gateways.
 
 mod bad_hosts;
 mod cloudflare;
@@ -6,6 +6,7 @@ mod gateway;
 mod servers;
 mod site;
 
+use crate::common::gateway::define_kinds;
 use crate::common::{eventually, run, seen};
 use bad_hosts::{BadHosts, FORBIDDEN, HANGING, PAUSED, UNRESOLVED};
 use base64::Engine;
@@ -96,6 +97,47 @@ fn the_authority_gets_the_early_renewal_that_it_asks_for() {
         .collect();
     assert_eq!(replaces, [false, true]);
     assert!(orders.iter().all(|order| order["profile"] == "short"));
+
+    issue_for_a_listener(&site);
+}
+
+const GATEWAY: &str = r"
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: door}
+spec:
+  gatewayClassName: coracle
+  listeners:
+  - {name: http, protocol: HTTP, port: 80}
+  - {name: https, protocol: HTTPS, port: 443, hostname: '*.site.test', tls: {certificateRefs: [{name: door}]}}
+";
+
+/// It admits nobody, which challenges must bypass.
+const ROUTE: &str = r"
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: wiki, annotations: {nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.0/24}}
+spec:
+  parentRefs: [{name: door}]
+  hostnames: [wiki.site.test]
+  rules: [{backendRefs: [{name: web, port: 80}]}]
+";
+
+/// The definitions come later than the settings, and the route later than its Gateway.
+fn issue_for_a_listener(site: &Site) {
+    define_kinds(site.node());
+    site.node().apply(GATEWAY).must();
+    site.await_output(
+        "tls ls",
+        &["default/door: the wildcard *.site.test needs DNS-01"],
+    );
+
+    site.node().apply(ROUTE).must();
+    site.await_trusted("wiki.site.test", "root.crt");
+
+    let first = site.certificate("door");
+    site.coracle("tls renew door").must();
+    site.await_other_certificate("door", &first);
 }
 
 fn bad_hosts_do_not_hold_up_the_good_one() {

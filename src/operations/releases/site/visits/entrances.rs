@@ -8,7 +8,6 @@ use coracle_ingress_rules::gateway::Kind;
 use coracle_manifests::manifest::ObjectId;
 use coracle_object::json_fields::{Fields, integer, list, text};
 use serde_json::Value;
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 const HTTP_PORT: i64 = 80;
@@ -31,7 +30,7 @@ pub enum Way {
         host: String,
         path: String,
     },
-    /// All rules of a route of Gateway API. `owner` is the proxy's name for it.
+    /// The widest rule of a route of Gateway API. `owner` is the proxy's name for it.
     GatewayRoute {
         namespace: String,
         owner: String,
@@ -174,53 +173,44 @@ pub fn of_ingress(ingress: &Value) -> Vec<Entrance> {
     routes.into_iter().map(entrance).collect()
 }
 
-/// Its hosts and paths have the names that an Ingress gives them, so a route must answer where its predecessor has.
+/// The shortest path with a backend, which the proxy tries.
+fn widest_path(route: &Value) -> &str {
+    let rules = list(route, "/spec/rules").iter();
+    let forwarding = rules.filter(|rule| !list(rule, "/backendRefs").is_empty());
+    let paths = forwarding.flat_map(|rule| list(rule, "/matches"));
+    let paths = paths.map(|one| one.field(["path", "value"]).as_str().unwrap_or("/"));
+    paths.min_by_key(|path| path.len()).unwrap_or("/")
+}
+
+/// They have the names that an Ingress gives them, so a route must answer where its predecessor has.
 pub fn of_gateway_route(kind: Kind, route: &Value) -> Vec<Entrance> {
     if is_ignored(route) {
         return Vec::new();
     }
-    let paths: BTreeSet<&str> = (list(route, "/spec/rules").iter())
-        .flat_map(|rule| list(rule, "/matches"))
-        .filter_map(|one| one.field(["path", "value"]).as_str())
-        .collect();
-    let paths = if paths.is_empty() {
-        ["/"].into()
-    } else {
-        paths
-    };
+    let path = widest_path(route);
     let title = if kind == Kind::GrpcRoute {
         "the gRPC route"
     } else {
         "the route"
     };
 
-    let hosts = list(route, "/spec/hostnames");
-    let mut names = BTreeSet::new();
-    for path in paths {
-        names.extend(
-            hosts
-                .iter()
-                .map(|host| format!("{title} {}{path}", text(host, ""))),
-        );
-
-        // It has the hosts of its listeners.
-        for parent in list(route, "/spec/parentRefs")
+    let of_host = |host: &Value| format!("{title} {}{path}", text(host, ""));
+    let of_parent = |parent: &Value| {
+        let gateway = target(route, parent, "Gateway");
+        let listener = parent.field("sectionName").as_str();
+        let listener = listener.map_or_default(|name| format!("listener {name} of "));
+        format!(
+            "{title} {path} at {listener}{} {}/{}",
+            gateway.kind, gateway.namespace, gateway.name
+        )
+    };
+    let names: Vec<String> = match list(route, "/spec/hostnames") {
+        [] => list(route, "/spec/parentRefs")
             .iter()
-            .filter(|_| hosts.is_empty())
-        {
-            let ObjectName {
-                kind,
-                namespace,
-                name,
-                ..
-            } = target(route, parent, "Gateway");
-            let listener = parent.field("sectionName").as_str();
-            let listener = listener.map_or_default(|name| format!("listener {name} of "));
-            names.insert(format!(
-                "{title} {path} at {listener}{kind} {namespace}/{name}"
-            ));
-        }
-    }
+            .map(of_parent)
+            .collect(),
+        hosts => hosts.iter().map(of_host).collect(),
+    };
 
     let object = name_of(&ObjectId::of(route));
     let entrance = |name| Entrance {
@@ -244,7 +234,10 @@ mod tests {
     fn a_route_has_the_entrances_of_the_ingress_that_it_replaces() {
         let ingress = json!({"spec": {"rules": [{"host": "a.test", "http": {"paths": [{"path": "/api"}]}}]}});
         let inherited = of_ingress(&ingress).remove(0).name;
-        let rules = json!([{"matches": [{"path": {"value": "/api"}}, {"path": {"value": "/api"}, "method": "PUT"}]}]);
+        let rules = json!([
+            {"matches": [{"path": {"value": "/"}}], "filters": [{"type": "RequestRedirect"}]},
+            {"matches": [{"path": {"value": "/api/v2"}}, {"path": {"value": "/api"}}], "backendRefs": [{"name": "api"}]},
+        ]);
         let parents = json!([{"name": "door", "namespace": "net", "sectionName": "tls"}]);
 
         for (kind, spec, name, owner) in [

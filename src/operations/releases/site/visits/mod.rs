@@ -144,7 +144,7 @@ fn running(mut pods: Vec<Value>) -> Vec<Value> {
 type Visit = Option<Result<(), String>>;
 
 async fn visit_all(site: &Site, entrances: Vec<Entrance>) -> Vec<(Entrance, Visit)> {
-    // One trial covers all entrances of a route of Gateway API.
+    // One trial covers all hosts of a route of Gateway API.
     let groups = entrances.chunk_by(|one, next| one.way == next.way);
     let groups: Vec<Vec<Entrance>> = groups.map(<[Entrance]>::to_vec).collect();
     let visits = groups.into_iter().map(|group| async {
