@@ -325,7 +325,8 @@ fn why_explains_other_kinds_than_pods() {
         "pvc/data",
         "the storage class \"nothere\" does not exist"
     ));
-    node.coracle(&["why", "namespace/objects-why"])
+    assert!(explains("namespace/objects-why", "data has no volume"));
+    node.coracle(&["why", "namespace/kube-public"])
         .must_say("nothing is wrong");
     node.coracle(&["-n", "objects-why", "why", "service/x"])
         .must_fail_with("not found");

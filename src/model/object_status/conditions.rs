@@ -32,7 +32,7 @@ const BUSY: [&str; 4] = ["Reconciling", "Progressing", "Issuing", "Running"];
 /// Reasons of an autoscaler whose target has no pods on purpose.
 const INTENDED: [&str; 2] = ["ScalingDisabled", "ScaledToZero"];
 /// A controller may first have to start a pod.
-const CONTROLLER_SECONDS: i64 = 2 * STEP_SECONDS;
+pub const CONTROLLER_SECONDS: i64 = 2 * STEP_SECONDS;
 
 /// The Gateway API keeps conditions for each entry of these lists.
 const PARTS: [&str; 3] = ["/status/parents", "/status/listeners", "/status/ancestors"];

@@ -27,7 +27,7 @@ use serde_json::Value;
 /// Time for one ordinary step, such as scheduling a pod or assigning an address.
 pub const STEP_SECONDS: i64 = 60;
 /// Time for work whose progress cannot be seen. It is a Deployment's default `progressDeadlineSeconds`.
-const LONG_STEP_SECONDS: i64 = 600;
+pub const LONG_STEP_SECONDS: i64 = 600;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {

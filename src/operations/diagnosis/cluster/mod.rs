@@ -47,7 +47,7 @@ pub use manifests::listed_objects;
 pub use namespace::collect_namespace;
 pub use objects::is_ignored;
 pub use remote_agents::RemoteAgents;
-pub(crate) use routing::read_issuance;
+pub(crate) use routing::{certificate_secrets, gateway_kind, observed_name, read_issuance};
 pub use routing::{routing_problems, ungranted_port};
 pub use volumes::{ClaimList, Storage, VolumeState, volume_states};
 

@@ -13,7 +13,11 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The role `view` in a namespace lacks these. If one of them keeps a pod from running, that pod shows it.
-const OPTIONAL_READS: [&str; 5] = [
+const OPTIONAL_READS: [&str; 9] = [
+    "backendtlspolicies",
+    "gateways",
+    "grpcroutes",
+    "httproutes",
     "priorityclasses",
     "runtimeclasses",
     "secrets",
@@ -21,7 +25,7 @@ const OPTIONAL_READS: [&str; 5] = [
     "storageclasses",
 ];
 
-/// Judges the namespace's workloads, claims, Services and Ingresses. The Namespace must be readable.
+/// Judges the namespace's workloads, claims, Services, Ingresses, Gateways and routes. The Namespace must be readable.
 pub async fn collect_namespace(client: &Client, name: &str) -> Result<ClusterStatus, ClientError> {
     let client = &client.clone().with_cached_reads();
     let now = coracle_object::clock::now();

@@ -176,6 +176,21 @@ coracle_node_health::codes! {
     /// - Fix: Check the data, then run `coracle volume accept-damage CLAIM`.
     /// - Section: Volumes
     FileSystemRepaired,
+    /// A listener is refused, conflicts with another, or has an invalid reference.
+    /// - Severity: act; watch if it is partly served
+    /// - Fix: Correct the listener as its condition says.
+    /// - Section: Network
+    GatewayListenerNotServed,
+    /// The Gateway's controller refuses it, or has no address for it.
+    /// - Severity: act
+    /// - Fix: Correct what its condition names.
+    /// - Section: Network
+    GatewayNotProgrammed,
+    /// The Gateway's class is missing or not accepted, or its controller does not answer.
+    /// - Severity: act; watch for a class without Gateways
+    /// - Fix: Start that controller, or use the class `coracle` and a server with `--ingress`.
+    /// - Section: Network
+    GatewayNotServed,
     /// Helm has failed for a HelmChart object.
     /// - Severity: act
     /// - Fix: Run `coracle why helmchart/NAME`, and correct the chart or its values.
@@ -208,12 +223,12 @@ coracle_node_health::codes! {
     /// - Fix: Start a node that keeps it, or import it again.
     /// - Section: Workloads
     ImageUnavailable,
-    /// The Ingress names a Service or port that does not exist.
+    /// The Ingress or route names a Service or port that does not exist.
     /// - Severity: act
     /// - Fix: Create the Service or correct the name. Use the Service's `port`, not its `targetPort`.
     /// - Section: Network
     IngressBackendMissing,
-    /// The Ingress answers 502, because the Secret or ServersTransport for TLS to its backend is missing or invalid.
+    /// The Ingress or route answers 500 or 502, because the Secret, ServersTransport or policy for TLS to its backend is missing or invalid.
     /// - Severity: act
     /// - Fix: Create or correct the object that the message names.
     /// - Section: Network
@@ -249,10 +264,10 @@ coracle_node_health::codes! {
     ///   `coracle get ingressclass`.
     /// - Section: Network
     IngressClassMissing,
-    /// The Ingress answers 403, because it has an invalid annotation or asks for a protection that the built-in
+    /// The Ingress or route answers 403, because it has an invalid annotation or asks for a protection that the built-in
     /// ingress lacks.
     /// - Severity: act
-    /// - Fix: Correct, replace or remove the annotation, or install its controller.
+    /// - Fix: Correct, replace or remove the annotation or filter, or install its controller.
     /// - Section: Network
     IngressClosed,
     /// No controller serves the Ingress, or none has given it an address.
@@ -260,7 +275,7 @@ coracle_node_health::codes! {
     /// - Fix: Start a server with `--ingress`, or repair the controller of its class.
     /// - Section: Network
     IngressNotServed,
-    /// The Ingress's password Secret is missing or empty, or has an invalid entry.
+    /// The password Secret of an Ingress or route is missing or empty, or has an invalid entry.
     /// - Severity: act
     /// - Fix: Create the Secret from a file that `htpasswd -B` wrote.
     /// - Section: Network
@@ -286,12 +301,12 @@ coracle_node_health::codes! {
     /// - Fix: Change or remove one of the rules.
     /// - Section: Network
     IngressShadowed,
-    /// The Ingress's sign-in service does not exist, or has failed for 30 s.
+    /// The sign-in service of an Ingress or route does not exist, or has failed for 30 s.
     /// - Severity: act
     /// - Fix: Repair the service, or correct `auth-url`.
     /// - Section: Network
     IngressSignInFailing,
-    /// The Ingress's Service cannot answer.
+    /// The Service of an Ingress or route cannot answer.
     /// - Severity: watch if scaled to zero, otherwise as its Service
     /// - Fix: Scale the workload up, or repair the Service.
     /// - Section: Network
@@ -477,6 +492,16 @@ coracle_node_health::codes! {
     /// - Fix: Run `coracle why KIND/NAME`, and read its events.
     /// - Section: Workloads
     RolloutStalled,
+    /// A route names no Gateway, or one that is missing, refuses it or does not answer.
+    /// - Severity: act; watch if a parent of another kind does not answer
+    /// - Fix: Correct `parentRefs` or `hostnames`, or the listener's `allowedRoutes`.
+    /// - Section: Network
+    RouteNotAttached,
+    /// A route's backend lacks a grant or has an unknown kind, or its controller drops a rule.
+    /// - Severity: act
+    /// - Fix: Create a ReferenceGrant in the backend's namespace, or correct the rule.
+    /// - Section: Network
+    RouteRuleNotServed,
     /// No node answers for an external or load balancer address.
     /// - Severity: act
     /// - Fix: Use a pool on the nodes' LAN, or a node's own address.

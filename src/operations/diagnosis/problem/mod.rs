@@ -197,6 +197,16 @@ impl Problem {
         }
     }
 
+    /// Completes the cause of a consequence with this problem's reasons and remedy.
+    pub fn explain(&self, consequence: Cause) -> Cause {
+        let mut root = self.clone();
+        root.reasons.insert(0, self.title.clone());
+        Cause {
+            problem: consequence.problem,
+            ..root.into_cause()
+        }
+    }
+
     /// As `coracle why` prints it.
     pub fn into_cause(self) -> Cause {
         let clause = |sentence: String| {

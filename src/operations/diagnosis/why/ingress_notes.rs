@@ -1,6 +1,6 @@
-//! What `why` adds about an Ingress: its responses by status code, and certificates that browsers do not trust.
+//! What `why` adds about an Ingress, a route or a Gateway: its responses by status code, and certificates that browsers do not trust.
 
-use crate::cluster::read_issuance;
+use crate::cluster::{certificate_secrets, observed_name, read_issuance};
 use crate::gather::fetch;
 use crate::problem::ObjectName;
 use coracle_client::{Client, ClientError};
@@ -11,6 +11,7 @@ use coracle_records::annotations::RUNS_INGRESS;
 use futures::future::join_all;
 use serde::Deserialize;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Longer than a node takes for its checks.
@@ -20,8 +21,21 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 pub async fn notes(
     client: &Client,
     name: &ObjectName,
-    ingress: &Value,
+    object: &Value,
 ) -> Result<Vec<String>, ClientError> {
+    if name.kind == "Gateway" {
+        return certificate_notes(client, certificate_secrets(object)).await;
+    }
+
+    let mut notes = response_notes(client, name).await?;
+    let secrets = list(object, "/spec/tls").iter();
+    let secrets =
+        secrets.map(|tls| ObjectName::new("Secret", &name.namespace, text(tls, "/secretName")));
+    notes.extend(certificate_notes(client, secrets.collect()).await?);
+    Ok(notes)
+}
+
+async fn response_notes(client: &Client, name: &ObjectName) -> Result<Vec<String>, ClientError> {
     let nodes = match fetch(client, "/api/v1/nodes", &[]).await {
         Err(error) if error.code() == Some(403) => Value::Null,
         nodes => nodes?,
@@ -32,12 +46,22 @@ pub async fn notes(
             requests.push(responses(client, text(node, "/metadata/name"), name));
         }
     }
-    let mut notes: Vec<String> = join_all(requests).await.into_iter().flatten().collect();
+    Ok(join_all(requests).await.into_iter().flatten().collect())
+}
 
+async fn certificate_notes(
+    client: &Client,
+    secrets: BTreeSet<ObjectName>,
+) -> Result<Vec<String>, ClientError> {
+    let mut notes = Vec::new();
     let report = read_issuance(client).await?.unwrap_or_default();
-    for tls in list(ingress, "/spec/tls") {
-        let secret = text(tls, "/secretName");
-        if let Some(entry) = report.secrets.get(&format!("{}/{secret}", name.namespace))
+    for ObjectName {
+        namespace,
+        name: secret,
+        ..
+    } in secrets
+    {
+        if let Some(entry) = report.secrets.get(&format!("{namespace}/{secret}"))
             && entry.state == State::Ready
             && !entry.reason.is_empty()
         {
@@ -50,7 +74,7 @@ pub async fn notes(
     Ok(notes)
 }
 
-async fn responses(client: &Client, node: &str, ingress: &ObjectName) -> Option<String> {
+async fn responses(client: &Client, node: &str, owner: &ObjectName) -> Option<String> {
     let path = format!("/api/v1/nodes/{node}/proxy/stats/board?paths=true");
     let report = match tokio::time::timeout(TIMEOUT, fetch(client, &path, &[])).await {
         Ok(Ok(report)) => report,
@@ -58,7 +82,7 @@ async fn responses(client: &Client, node: &str, ingress: &ObjectName) -> Option<
         _ => return Some(format!("Responses on {node}: the node does not answer.")),
     };
 
-    let id = format!("{}/{}", ingress.namespace, ingress.name);
+    let id = format!("{}/{}", owner.namespace, observed_name(owner));
     let counts = list(&report, "/paths")
         .iter()
         .find_map(|path| match Observation::deserialize(path) {

@@ -12,10 +12,13 @@ use crate::pod::{diagnose, finished, pod_report};
 use crate::problem::{Code, ObjectName, Problem, Severity};
 use crate::{cluster, gather};
 use coracle_client::{Client, ClientError};
+use coracle_ingress_rules::gateway::Kind;
 use coracle_object::json_fields::text;
 use coracle_object_status::assess;
 use coracle_object_status::conditions::can_judge;
 use coracle_object_status::kinds::is_known;
+
+const GATEWAYS_AND_ROUTES: [Kind; 3] = [Kind::Gateway, Kind::HttpRoute, Kind::GrpcRoute];
 
 pub enum Subject<'a> {
     Pod(&'a str),
@@ -95,7 +98,9 @@ async fn explain_object(
     let api_version = text(&case.object, "/apiVersion");
     let is_built_in = is_known(api_version, kind);
     let diagnosis = diagnosis_for(api_version, kind);
-    let is_route = is_built_in && ["Service", "Ingress"].contains(&kind);
+    let is_route = is_built_in && ["Service", "Ingress"].contains(&kind)
+        || cluster::gateway_kind(api_version, kind)
+            .is_some_and(|kind| GATEWAYS_AND_ROUTES.contains(&kind));
     let own = ObjectName::new(kind, text(&case.object, "/metadata/namespace"), case.name());
 
     let mut causes = match diagnosis {
@@ -122,7 +127,9 @@ async fn explain_object(
     }
 
     let notes = match kind {
-        "Ingress" if is_route => ingress_notes::notes(session.client, &own, &case.object).await?,
+        _ if is_route && kind != "Service" => {
+            ingress_notes::notes(session.client, &own, &case.object).await?
+        }
         "CronJob" => jobs::notes(&case),
         // The right to get a claim does not include that to list them.
         "PersistentVolumeClaim" => {
@@ -151,7 +158,7 @@ async fn explain_object(
     Ok(Explanation::Judged { report, causes })
 }
 
-/// What `coracle status` finds for an object, and for those of a Manifest. A user who may not see that gets the object's own
+/// What `coracle status` finds for an object, and for those of a Manifest or a namespace. A user who may not see that gets the object's own
 /// assessment. Warnings are no causes, and are appended to `warnings`.
 async fn as_in_status(
     session: &Session<'_>,
@@ -159,7 +166,11 @@ async fn as_in_status(
     case: &ObjectFacts,
     warnings: &mut String,
 ) -> Result<Vec<Cause>, ClientError> {
+    let is_namespace = own.kind == "Namespace";
     let status = match cluster::ask(session.client, false).await {
+        Err(error) if error.code() == Some(403) && is_namespace => {
+            Box::pin(cluster::collect_namespace(session.client, &own.name)).await?
+        }
         Err(error) if error.code() == Some(403) => {
             let assessment = assess(&own.kind, &case.object, case.now);
             let cause = case.because_of_pod(Cause::new(&assessment.message));
@@ -173,6 +184,12 @@ async fn as_in_status(
     if own.kind == "Manifest" {
         objects.extend(cluster::listed_objects(&case.object));
     }
+    if is_namespace {
+        let named = problems
+            .iter()
+            .flat_map(|problem| problem.object.iter().chain(&problem.affected));
+        objects.extend(named.filter(|object| object.namespace == own.name).cloned());
+    }
     problems.retain(|problem| objects.iter().any(|object| problem.concerns(object)));
     let is_warning = |problem: &mut Problem| {
         problem.severity == Severity::Watch
@@ -185,10 +202,12 @@ async fn as_in_status(
     }
 
     // Its clients get errors already, while `status` still allows time for a restart.
+    let has_clients =
+        own.kind == "Ingress" || Kind::ROUTES.iter().any(|kind| kind.name() == own.kind);
     let recent = status
         .in_progress
         .into_iter()
-        .filter(|progress| own.kind == "Ingress" && progress.object == *own);
+        .filter(|progress| has_clients && progress.object == *own);
     let recent = recent.map(|progress| {
         Cause::new(progress.title.trim_end_matches('.'))
             .mend("wait; `coracle status` gives the cause if it lasts")
@@ -202,8 +221,14 @@ async fn as_in_status(
 
 /// The problems of one object, and the checks that could not be made.
 fn causes_about(object: &ObjectName, mut problems: Vec<Problem>) -> Vec<Cause> {
+    // The roles `view` and `edit` lack Gateway API, and an object of another kind can be judged without it.
+    let is_optional = |problem: &Problem| {
+        let mut others = Kind::ALL.iter().filter(|kind| kind.name() != object.kind);
+        others.any(|kind| problem.forbidden_read.as_deref() == Some(kind.plural()))
+    };
     problems.retain(|problem| {
-        problem.concerns(object) || (problem.object.is_none() && problem.code == Code::Unknown)
+        let is_gap = problem.object.is_none() && problem.code == Code::Unknown;
+        problem.concerns(object) || is_gap && !is_optional(problem)
     });
     problems.into_iter().map(Problem::into_cause).collect()
 }

@@ -4,11 +4,13 @@ use super::{Reader, each};
 use crate::cluster::manifests::Inventory;
 use crate::cluster::objects::is_ignored;
 use crate::cluster::resources::Resource;
+use crate::cluster::routing::{JUDGED_GATEWAY_KINDS, gateway_kind};
 use crate::gather::fetch;
 use crate::problem::{ObjectName, Problem};
 use coracle_client::ClientError;
+use coracle_ingress_rules::gateway::Kind;
 use coracle_object::conditions::has_condition;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{list, present, text};
 use coracle_object_status::conditions::can_judge;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -128,8 +130,17 @@ impl Reader<'_> {
     }
 
     async fn custom_kind(&mut self, resource: &Resource, definition: ObjectName) {
+        // `routing` judges Gateways and routes, and a grant has nothing to wait for.
+        let needs_no_assessment =
+            gateway_kind(&resource.api_version, &resource.kind).is_some_and(|kind| {
+                JUDGED_GATEWAY_KINDS.contains(&kind) || kind == Kind::ReferenceGrant
+            });
+
         let mut is_judged = true;
         let mut visit = |object: &Value, _: &mut Vec<Problem>| {
+            if needs_no_assessment {
+                return present(object, "/metadata/deletionTimestamp");
+            }
             is_judged &= is_ignored(object) || can_judge(object);
             true
         };

@@ -1,7 +1,8 @@
-//! Ingresses whose Services are missing, have no endpoints, or fail their real requests.
+//! Ingresses and routes whose Services are missing, have no endpoints, or fail their real requests.
 
 use super::facts::Facts;
-use super::ingress::{Backend, Ingress};
+use super::ingress::Backend;
+use super::owner::Owner;
 use super::service::Service;
 use crate::cause::Cause;
 use crate::problem::{Code, ObjectName, Problem, Severity};
@@ -14,41 +15,37 @@ const RECOVERY_SECONDS: u64 = 30;
 const START_SECONDS: i64 = 60;
 
 /// `known` has the problems of the Services.
-pub fn problems(
+pub fn problems<'a>(
     facts: &Facts,
-    ingress: &Ingress,
+    owner: Owner,
+    backends: impl IntoIterator<Item = &'a Backend>,
     known: &BTreeMap<ObjectName, Vec<Problem>>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for backend in ingress.backends() {
-        let service = facts
-            .routing
-            .service(&ingress.name.namespace, &backend.service);
-        let problem = match missing(ingress, backend, service) {
+    for backend in backends {
+        if facts.is_one_namespace && backend.namespace != owner.name.namespace {
+            continue;
+        }
+
+        let service = facts.routing.service(&backend.namespace, &backend.service);
+        let problem = match missing(owner, backend, service) {
             Some(cause) => {
-                let cause = cause.command(format!(
-                    "coracle -n {} get services",
-                    ingress.name.namespace
-                ));
+                let cause = cause.command(format!("coracle -n {} get services", backend.namespace));
                 let absent = service
                     .is_none()
-                    .then(|| ObjectName::new("Service", &ingress.name.namespace, &backend.service));
+                    .then(|| ObjectName::new("Service", &backend.namespace, &backend.service));
                 Some(
-                    Problem::new(
-                        Code::IngressBackendMissing,
-                        Severity::Act,
-                        ingress.name.clone(),
-                        cause,
-                    )
-                    .depending_on(absent),
+                    owner
+                        .problem(Code::IngressBackendMissing, Severity::Act, cause)
+                        .depending_on(absent),
                 )
             }
             None => service.and_then(|service| {
                 let known = known.get(&service.name).map_or(&[][..], Vec::as_slice);
-                closed(ingress, service)
-                    .or_else(|| tls_problem(facts, ingress, backend))
-                    .or_else(|| unavailable(facts, ingress, backend, service, known))
-                    .or_else(|| failing(facts, ingress, backend, service))
+                closed(owner, service)
+                    .or_else(|| tls_problem(facts, owner, backend))
+                    .or_else(|| unavailable(facts, owner, backend, service, known))
+                    .or_else(|| failing(facts, owner, backend, service))
             }),
         };
         problems.extend(
@@ -60,15 +57,15 @@ pub fn problems(
     problems
 }
 
-fn missing(ingress: &Ingress, backend: &Backend, service: Option<&Service>) -> Option<Cause> {
+fn missing(owner: Owner, backend: &Backend, service: Option<&Service>) -> Option<Cause> {
     let Backend {
         service: target,
         port,
+        ..
     } = backend;
-    let leads_to =
-        |place: &str| Cause::new(format!("Ingress {} leads to {place}", ingress.name.name));
+    let leads_to = |place: &str| Cause::new(format!("{owner} leads to {place}"));
     if target.is_empty() {
-        return ingress
+        return owner
             .is_ours
             .then(|| leads_to("a resource that is not a Service").mend("name a Service"));
     }
@@ -80,7 +77,7 @@ fn missing(ingress: &Ingress, backend: &Backend, service: Option<&Service>) -> O
     };
 
     // An ExternalName Service need not list the ports of its host.
-    if service.external_name.is_some() && (!ingress.is_ours || port.parse::<u16>().is_ok()) {
+    if service.external_name.is_some() && (!owner.is_ours || port.parse::<u16>().is_ok()) {
         return None;
     }
     let has_port = service.ports.iter().any(|own| own.is_named_by(port));
@@ -95,7 +92,7 @@ fn missing(ingress: &Ingress, backend: &Backend, service: Option<&Service>) -> O
 /// The consequence of a problem of the Service.
 fn unavailable(
     facts: &Facts,
-    ingress: &Ingress,
+    owner: Owner,
     backend: &Backend,
     service: &Service,
     known: &[Problem],
@@ -117,20 +114,13 @@ fn unavailable(
     });
 
     let cause = Cause::new(format!(
-        "Ingress {} cannot serve its requests for Service {}",
-        ingress.name.name, backend.service
+        "{owner} cannot serve its requests for Service {}",
+        backend.service
     ));
-    let problem = |severity, cause| {
-        Problem::new(
-            Code::IngressUnavailable,
-            severity,
-            ingress.name.clone(),
-            cause,
-        )
-    };
+    let problem = |severity, cause| owner.problem(Code::IngressUnavailable, severity, cause);
     match root {
         Some(root) if facts.is_thorough => Some(Problem {
-            object: Some(ingress.name.clone()),
+            object: Some(owner.name.clone()),
             ..root.clone()
         }),
         Some(root) => {
@@ -152,74 +142,56 @@ fn unavailable(
             ));
             Some(problem(
                 Severity::Watch,
-                cause.mend("scale it up, or delete the Ingress"),
+                cause.mend(format!("scale it up, or delete the {}", owner.name.kind)),
             ))
         }
         None => None,
     }
 }
 
-fn tls_problem(facts: &Facts, ingress: &Ingress, backend: &Backend) -> Option<Problem> {
-    let ObjectName {
-        namespace, name, ..
-    } = &ingress.name;
+fn tls_problem(facts: &Facts, owner: Owner, backend: &Backend) -> Option<Problem> {
     let service = &backend.service;
     let BackendTlsFault::Unusable(error) =
         facts
             .observed()
             .find_map(|(_, observation)| match observation {
                 Observation::BackendTls {
-                    namespace: own_namespace,
-                    ingress: owner,
+                    namespace,
+                    ingress: name,
                     service: target,
                     fault,
-                } if own_namespace == namespace && owner == name && target == service => {
-                    Some(fault)
-                }
+                } if owner.is_observed(namespace, name) && target == service => Some(fault),
                 _ => None,
             })?;
 
-    let cause = Cause::new(format!("Ingress {name} answers 502 for Service {service}"))
+    let cause = Cause::new(format!("{owner} answers 502 for Service {service}"))
         .because(format!("it cannot set up TLS: {error}"))
         .mend("create or correct that object");
-    Some(Problem::new(
-        Code::IngressBackendTlsInvalid,
-        Severity::Act,
-        ingress.name.clone(),
-        cause,
-    ))
+    Some(owner.problem(Code::IngressBackendTlsInvalid, Severity::Act, cause))
 }
 
-fn closed(ingress: &Ingress, service: &Service) -> Option<Problem> {
-    let why = service.refusal.as_ref().filter(|_| ingress.is_ours)?;
+fn closed(owner: Owner, service: &Service) -> Option<Problem> {
+    let why = service.refusal.as_ref().filter(|_| owner.is_ours)?;
     let cause = Cause::new(format!(
-        "Ingress {} does not serve Service {}",
-        ingress.name.name, service.name.name
+        "{owner} does not serve Service {}",
+        service.name.name
     ))
     .because(format!("the routes to that Service are closed, as {why}"))
-    .mend("correct that annotation of the Service, or replace it with one on the Ingress");
-    Some(Problem::new(
-        Code::IngressClosed,
-        Severity::Act,
-        ingress.name.clone(),
-        cause,
-    ))
+    .mend(format!(
+        "correct that annotation of the Service, or replace it with one on the {}",
+        owner.name.kind
+    ));
+    Some(owner.problem(Code::IngressClosed, Severity::Act, cause))
 }
 
-fn failing(
-    facts: &Facts,
-    ingress: &Ingress,
-    backend: &Backend,
-    service: &Service,
-) -> Option<Problem> {
+fn failing(facts: &Facts, owner: Owner, backend: &Backend, service: &Service) -> Option<Problem> {
     let failures = facts
         .observed()
         .filter_map(|(node, observation)| match observation {
             Observation::Requests(failure)
-                if failure.namespace == ingress.name.namespace
+                if owner.is_observed(&failure.namespace, &failure.trial.ingress)
                     && failure.service == backend.service
-                    && failure.port == backend.port
-                    && failure.trial.ingress == ingress.name.name =>
+                    && failure.port == backend.port =>
             {
                 Some((node, failure))
             }
@@ -228,7 +200,7 @@ fn failing(
     let is_proven = |failure: &RequestFailure| !failure.trial.is_doubtful;
     let (node, failure) = failures
         .max_by_key(|(_, failure)| (is_proven(failure), failure.calls.seconds_since_first))?;
-    if !ingress.is_ours || service.is_ignored {
+    if !owner.is_ours || service.is_ignored {
         return None;
     }
 
@@ -239,15 +211,19 @@ fn failing(
         "node {node} has tried {}: {}",
         failure.trial.url, calls.error
     );
+    let for_certificates = if owner.is_ingress() {
+        "set nginx.ingress.kubernetes.io/proxy-ssl-secret and proxy-ssl-name, or proxy-ssl-verify=off"
+    } else {
+        "name its authority and hostname in a BackendTLSPolicy"
+    };
     let cause = Cause::new(format!(
-        "the requests of Ingress {} to Service {} keep failing",
-        ingress.name.name, backend.service
+        "the requests of {owner} to Service {} keep failing", backend.service
     ))
     .because(evidence)
-    .mend(
+    .mend(format!(
         "read the application's log, and set the port's appProtocol if it speaks HTTPS or gRPC. If its certificate is \
-         refused, set nginx.ingress.kubernetes.io/proxy-ssl-secret and proxy-ssl-name, or proxy-ssl-verify=off",
-    );
+         refused, {for_certificates}",
+    ));
     let cause = if service.pods.is_empty() {
         cause
     } else {
@@ -258,10 +234,9 @@ fn failing(
         .pods
         .iter()
         .any(|pod| !pod.is_probed && facts.is_within(START_SECONDS, pod.started));
-    let problem = Problem::new(
+    let problem = owner.problem(
         Code::IngressRequestsFail,
         super::act_if(is_proven(failure)),
-        ingress.name.clone(),
         cause,
     );
     Some(

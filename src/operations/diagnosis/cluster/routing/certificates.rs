@@ -1,7 +1,8 @@
-//! TLS Secrets of Ingresses that clients refuse, or soon will.
+//! TLS Secrets of Ingresses and Gateways that clients refuse, or soon will.
 
 use super::facts::Facts;
 use super::ingress::{Ingress, Tls};
+use super::owner::Owner;
 use super::{APPLY_SECONDS, act_if, issuance};
 use crate::cause::Cause;
 use crate::cluster::objects::is_ignored;
@@ -43,25 +44,61 @@ impl Secret {
             },
         }
     }
+
+    /// Its certificate, if that is usable.
+    pub fn leaf(&self) -> Option<&Leaf> {
+        match self {
+            Secret::Found { leaf, .. } => leaf.as_ref().ok(),
+            Secret::Missing => None,
+        }
+    }
+}
+
+/// How a `tls` entry or a listener uses a Secret.
+pub struct Usage<'a> {
+    pub owner: Owner<'a>,
+    pub secret: &'a ObjectName,
+    /// The hosts whose clients get its certificate.
+    pub hosts: Vec<&'a str>,
+    /// No other Secret has a certificate for all of them.
+    pub is_needed: bool,
+    /// cert-manager is to create it.
+    pub has_issuer: bool,
+}
+
+impl<'a> Usage<'a> {
+    fn of_ingress(facts: &Facts, ingress: &'a Ingress, tls: &'a Tls) -> Usage<'a> {
+        let hosts = served_hosts(ingress, tls);
+        let is_covered = |host: &&str| has_certificate(facts, ingress, host);
+        Usage {
+            owner: ingress.owner(),
+            secret: &tls.secret,
+            is_needed: hosts.is_empty() || !hosts.iter().all(is_covered),
+            hosts,
+            has_issuer: ingress.has_issuer,
+        }
+    }
 }
 
 pub fn problems(facts: &Facts, ingress: &Ingress) -> Vec<Problem> {
     ingress
         .tls
         .iter()
-        .filter_map(|tls| {
-            let mut problem = issuance::explain(facts, ingress, tls, problem(facts, ingress, tls))?;
-            let is_unusable = problem.code == Code::IngressCertificateInvalid
-                || problem.code == Code::IngressCertificateNotIssued;
-            if is_unusable && problem.severity == Severity::Watch {
-                problem
-                    .reasons
-                    .push("Another Secret has a certificate for its hosts.".to_owned());
-            }
-            Some(problem)
-        })
+        .filter_map(|tls| judge(facts, &Usage::of_ingress(facts, ingress, tls)))
         .chain(unnamed_certificate(facts, ingress))
         .collect()
+}
+
+pub fn judge(facts: &Facts, usage: &Usage) -> Option<Problem> {
+    let mut problem = issuance::explain(facts, usage, problem(facts, usage))?;
+    let is_unusable = problem.code == Code::IngressCertificateInvalid
+        || problem.code == Code::IngressCertificateNotIssued;
+    if is_unusable && problem.severity == Severity::Watch && !usage.is_needed {
+        problem
+            .reasons
+            .push("Another Secret has a certificate for its hosts.".to_owned());
+    }
+    Some(problem)
 }
 
 /// Issuers renew when a third of the lifetime is left, so both limits come after that.
@@ -261,7 +298,7 @@ fn unnamed_certificate(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
                 hosts: vec![host.to_owned()],
                 secret: secret.clone(),
             };
-            return problem(facts, ingress, &tls);
+            return problem(facts, &Usage::of_ingress(facts, ingress, &tls));
         }
     }
 
@@ -283,10 +320,13 @@ fn unnamed_certificate(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
     Some(problem)
 }
 
-fn advise(facts: &Facts, ingress: &Ingress, tls: &Tls, cause: Cause) -> Cause {
-    let secret = &tls.secret.name;
-    let namespace = &tls.secret.namespace;
-    let entry = issuance::entry(facts, tls);
+fn advise(facts: &Facts, usage: &Usage, cause: Cause) -> Cause {
+    let ObjectName {
+        namespace,
+        name: secret,
+        ..
+    } = usage.secret;
+    let entry = issuance::entry(facts, usage.secret);
     let cause = issuance::with_clock(facts, cause);
     if entry.is_some_and(|entry| entry.state == State::Ready) {
         return cause
@@ -294,7 +334,7 @@ fn advise(facts: &Facts, ingress: &Ingress, tls: &Tls, cause: Cause) -> Cause {
             .command("coracle tls ls");
     }
 
-    let cause = if ingress.has_issuer {
+    let cause = if usage.has_issuer {
         cause
             .mend("check that cert-manager runs, and why it has not issued the certificate")
             .command(format!(
@@ -309,63 +349,62 @@ fn advise(facts: &Facts, ingress: &Ingress, tls: &Tls, cause: Cause) -> Cause {
     };
     match entry {
         Some(entry) => cause.because(&entry.reason).mend(format!("or {}", entry.advice)),
-        None if ingress.is_ours => cause.mend("or let Coracle issue and renew it: `coracle tls acme --agree-tos` for public names, `coracle tls local` for a LAN's"),
+        None if usage.owner.is_ours => cause.mend("or let Coracle issue and renew it: `coracle tls acme --agree-tos` for public names, `coracle tls local` for a LAN's"),
         None => cause,
     }
 }
 
-fn problem(facts: &Facts, ingress: &Ingress, tls: &Tls) -> Option<Problem> {
-    let name = &ingress.name.name;
-    let secret = &tls.secret.name;
-    let namespace = &tls.secret.namespace;
-    let hosts = served_hosts(ingress, tls);
-    let is_needed = || {
-        hosts.is_empty()
-            || !hosts
-                .iter()
-                .all(|host| has_certificate(facts, ingress, host))
-    };
+fn problem(facts: &Facts, usage: &Usage) -> Option<Problem> {
+    let Usage {
+        owner, is_needed, ..
+    } = *usage;
+    let ObjectName {
+        namespace,
+        name: secret,
+        ..
+    } = usage.secret;
 
     let problem = |code, severity, cause: Cause| {
-        let cause = advise(facts, ingress, tls, cause);
-        Problem::new(code, severity, ingress.name.clone(), cause)
+        let cause = advise(facts, usage, cause);
+        owner
+            .problem(code, severity, cause)
             .with_subject(format!("{namespace}/{secret}"))
     };
     let invalid = |severity, why: &str| {
         let cause = Cause::new(format!(
-            "Ingress {name} has no valid certificate in Secret {secret}"
+            "{owner} has no valid certificate in Secret {secret}"
         ))
         .because(why);
         problem(Code::IngressCertificateInvalid, severity, cause)
-            .early_if(ingress.has_issuer && facts.is_within(ISSUE_SECONDS, ingress.edited))
+            .early_if(usage.has_issuer && facts.is_within(ISSUE_SECONDS, owner.edited))
     };
 
-    let leaf = match facts.secrets.get(&tls.secret)? {
+    let leaf = match facts.secrets.get(usage.secret)? {
         Secret::Found {
             is_ignored: true, ..
         } => return None,
         Secret::Missing => {
-            let time = if ingress.has_issuer {
+            let time = if usage.has_issuer {
                 ISSUE_SECONDS
             } else {
                 APPLY_SECONDS
             };
             return Some(
-                invalid(act_if(is_needed()), "the Secret does not exist")
-                    .depending_on([tls.secret.clone()])
-                    .early_if(facts.is_within(time, ingress.edited)),
+                invalid(act_if(is_needed), "the Secret does not exist")
+                    .depending_on([usage.secret.clone()])
+                    .early_if(facts.is_within(time, owner.edited)),
             );
         }
         // Other controllers support more kinds of keys.
         Secret::Found {
             leaf: Err(CertificateError::Key(_)),
             ..
-        } if !ingress.is_ours => return None,
+        } if !owner.is_ours => return None,
         Secret::Found {
             leaf: Err(error), ..
         } => {
             return Some(invalid(
-                act_if(is_needed()),
+                act_if(is_needed),
                 &format!("it is unusable: {error}"),
             ));
         }
@@ -373,7 +412,7 @@ fn problem(facts: &Facts, ingress: &Ingress, tls: &Tls) -> Option<Problem> {
     };
 
     let left = leaf.not_after - facts.now;
-    let certificate = format!("the certificate of Ingress {name} in Secret {secret}");
+    let certificate = format!("the certificate of {owner} in Secret {secret}");
     if left <= 0 {
         let cause = Cause::new(format!(
             "{certificate} expired {} ago",
@@ -394,10 +433,13 @@ fn problem(facts: &Facts, ingress: &Ingress, tls: &Tls) -> Option<Problem> {
             ),
         ));
     }
-    if let Some(host) = hosts.iter().find(|host| !leaf.is_for(host)) {
+    if let Some(host) = usage.hosts.iter().find(|host| !leaf.is_for(host)) {
+        // A route attaches to all listeners by default, also if it is only meant for HTTP.
+        let may_be_intended =
+            !owner.is_ingress() && usage.hosts.iter().any(|host| leaf.is_for(host));
         let names: Vec<_> = leaf.names.iter().take(NAMES_MAX).collect();
         return Some(invalid(
-            act_if(!ingress.is_ours || is_needed()),
+            act_if((!owner.is_ours || is_needed) && !may_be_intended),
             &format!("it is for {names:?}, and not for {host}"),
         ));
     }

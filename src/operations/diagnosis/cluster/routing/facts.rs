@@ -1,15 +1,21 @@
 //! Reads what the checks need beside Services, pods and workloads.
 
 use super::certificates::Secret;
+use super::gateway::{Defaults, GatewayApi};
 use super::index::Routing;
 use super::ingress::Ingress;
 use super::policies::Policy;
-use super::service::{Labels, labels_at, ungranted_port};
+use super::service::{Labels, Service, labels_at, ungranted_port};
 use super::{last_edit, webhooks};
+use crate::cluster::nodes::is_ready;
+use crate::cluster::objects::name_of;
 use crate::cluster::reader::each;
 use crate::gather::{events, fetch};
 use crate::problem::{ObjectName, Problem};
 use coracle_client::{Client, ClientError, object_path};
+use coracle_ingress_rules::classes::CLASS;
+use coracle_ingress_rules::gateway;
+use coracle_ingress_rules::gateway::objects::Name;
 use coracle_ingress_rules::guards::PasswordSecret;
 use coracle_ingress_rules::passwords::{Passwords, PasswordsError};
 use coracle_node_health::path_checks::Observation;
@@ -37,6 +43,7 @@ pub struct Facts<'a> {
     pub ingresses: Vec<Ingress>,
     /// If only one namespace is judged: those of the others whose certificates may serve its hosts.
     pub other_ingresses: Vec<Ingress>,
+    pub gateway_api: GatewayApi,
     pub secrets: BTreeMap<ObjectName, Secret>,
     pub password_errors: BTreeMap<PasswordSecret, PasswordsError>,
     /// Derived from the Ingresses and their Secrets, at first use.
@@ -95,7 +102,7 @@ impl Source<'_> {
     fn note(&mut self, resource: &str, error: &ClientError) {
         // Users of one namespace may not read these, and the checks can do without them.
         if !(self.namespace.is_some()
-            && matches!(resource, "ingressclasses" | "namespaces")
+            && matches!(resource, "gatewayclasses" | "ingressclasses" | "namespaces")
             && error.code() == Some(403))
         {
             self.errors.push(Problem::unknown(resource, error));
@@ -122,6 +129,8 @@ impl Facts<'_> {
         self.has_slices = has_slices;
 
         self.read_ingresses(&mut source).await;
+        Box::pin(self.read_gateway_api(&mut source)).await;
+        self.read_certificates(&mut source).await;
         if let Some(namespace) = namespace
             && let Err(error) =
                 super::certificates::read_other_namespaces(self, client, namespace).await
@@ -169,39 +178,61 @@ impl Facts<'_> {
             })
             .await;
         self.ingresses.sort_by_key(|ingress| ingress.created);
+    }
 
+    async fn read_gateway_api(&mut self, source: &mut Source<'_>) {
+        let mut classes = self.classes.iter().flatten();
+        if let Some(class) = classes.find(|class| text(class, "/metadata/name") == CLASS) {
+            self.gateway_api.ingress_defaults = Defaults::default().with(class);
+        }
+
+        for (what, error) in self.gateway_api.read(source.client, source.namespace).await {
+            source.note(what, &error);
+        }
+        self.add_backends_of_routes();
+    }
+
+    async fn read_certificates(&mut self, source: &mut Source<'_>) {
         let mut users = BTreeMap::new();
         for ingress in &self.ingresses {
             for tls in ingress.tls.iter().filter(|tls| !tls.secret.name.is_empty()) {
                 users.entry(&tls.secret).or_insert(&ingress.name);
             }
         }
-        for (name, ingress) in users {
+        for (secret, gateway) in self.gateway_api.secrets() {
+            users.entry(secret).or_insert(gateway);
+        }
+
+        for (name, user) in users {
             if let Some(secret) = source.get("", name).await {
                 self.secrets.insert(name.clone(), Secret::new(&secret));
             } else if let Some(error) = source.errors.last_mut() {
                 // It says nothing about the other objects of the namespace.
-                error.object = Some(ingress.clone());
+                error.object = Some(user.clone());
             }
         }
     }
 
     async fn read_passwords(&mut self, source: &mut Source<'_>) {
         let mut users = BTreeMap::new();
-        for ingress in self.ingresses.iter().filter(|ingress| ingress.is_ours) {
-            if let Some(password) = &ingress.policy.guards.password {
-                users.entry(&password.secret).or_insert(&ingress.name);
+        let ingresses = self.ingresses.iter().filter(|ingress| ingress.is_ours);
+        let of_ingresses = ingresses.map(|ingress| (&ingress.name, &*ingress.policy));
+        let of_routes = (self.gateway_api.routes.iter())
+            .flat_map(|route| route.policies().map(|policy| (&route.name, policy)));
+        for (user, policy) in of_ingresses.chain(of_routes) {
+            if let Some(password) = &policy.guards.password {
+                users.entry(&password.secret).or_insert(user);
             }
         }
 
-        for (secret, ingress) in users {
+        for (secret, user) in users {
             let name = ObjectName::new("Secret", &secret.namespace, &secret.name);
             if let Some(object) = source.get("", &name).await {
                 let error = Passwords::of(&object, secret.layout).error;
                 self.password_errors
                     .extend(error.map(|error| (secret.clone(), error)));
             } else if let Some(error) = source.errors.last_mut() {
-                error.object = Some(ingress.clone());
+                error.object = Some(user.clone());
             }
         }
     }
@@ -317,14 +348,24 @@ impl Facts<'_> {
             .into_iter()
             .filter(|_| !ingress.is_ignored)
         {
-            let service = self
-                .routing
-                .service_mut(&ingress.name.namespace, &backend.service);
-            for port in service.into_iter().flat_map(|service| &mut service.ports) {
-                port.is_backend |= port.is_named_by(&backend.port);
-            }
+            self.routing.add_backend(backend);
         }
         self.ingresses.push(ingress);
+    }
+
+    pub fn add_backends_of_routes(&mut self) {
+        let routes = self.gateway_api.routes.iter();
+        for route in routes.filter(|route| !route.is_ignored) {
+            for backend in &route.backends {
+                self.routing.add_backend(backend);
+            }
+        }
+    }
+
+    /// The load balancer of one of our Gateways, for the ports that it does not share with the ingress.
+    pub fn service_of_gateway(&self, gateway: &ObjectName) -> Option<&Service> {
+        let name = service_name(&Name::new(&gateway.namespace, &gateway.name));
+        self.routing.service(ingress::NAMESPACE, &name)
     }
 
     /// Each observation with its node.
@@ -346,6 +387,15 @@ impl Facts<'_> {
             .iter()
             .filter(|node| node.field(["metadata", "annotations", RUNS_INGRESS]) == "true")
     }
+
+    pub fn ingress_node_names(&self) -> impl Iterator<Item = ObjectName> {
+        self.ingress_nodes().map(|node| name_of("Node", node))
+    }
+
+    /// Whether the nodes are known, and no ready one runs the built-in ingress.
+    pub fn lacks_ingress_server(&self) -> bool {
+        !self.nodes.is_empty() && !self.ingress_nodes().any(is_ready)
+    }
 }
 
 pub fn node_addresses(node: &Value) -> BTreeSet<std::net::IpAddr> {
@@ -353,4 +403,13 @@ pub fn node_addresses(node: &Value) -> BTreeSet<std::net::IpAddr> {
     addresses
         .filter_map(|entry| text(entry, "/address").parse().ok())
         .collect()
+}
+
+pub fn service_name(gateway: &Name) -> String {
+    format!(
+        "{}{}-{}",
+        gateway::SERVICE_PREFIX,
+        gateway.namespace,
+        gateway.name
+    )
 }

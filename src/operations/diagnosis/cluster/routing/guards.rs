@@ -1,36 +1,37 @@
-//! Ingresses that refuse their users, because their passwords or their sign-in service are not available.
+//! Ingresses and routes that refuse their users, because their passwords or their sign-in service are not available.
 
 use super::APPLY_SECONDS;
 use super::facts::Facts;
-use super::ingress::Ingress;
+use super::owner::Owner;
 use crate::cause::Cause;
 use crate::problem::{Code, ObjectName, Problem, Severity};
 use coracle_ingress_rules::guards::SignInUrl;
 use coracle_ingress_rules::passwords::PasswordsError;
+use coracle_ingress_rules::route::Policy;
 use coracle_node_health::path_checks::Observation;
 
 /// The time that a sign-in service has to restart.
 const RESTART_SECONDS: u64 = 30;
 
-/// Problems that other Ingresses may share.
-pub fn problems(facts: &Facts, ingress: &Ingress) -> Vec<Problem> {
-    if !ingress.is_ours || ingress.policy.is_closed {
+/// Problems that others may share. `host` is the first one that the owner serves.
+pub fn problems(facts: &Facts, owner: Owner, policy: &Policy, host: Option<&str>) -> Vec<Problem> {
+    if !owner.is_ours || policy.is_closed {
         return Vec::new();
     }
-    passwords(facts, ingress)
+    passwords(facts, owner, policy)
         .into_iter()
-        .chain(sign_in(facts, ingress))
+        .chain(sign_in(facts, owner, policy, host))
         .collect()
 }
 
-fn passwords(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
-    let secret = &ingress.policy.guards.password.as_ref()?.secret;
+fn passwords(facts: &Facts, owner: Owner, policy: &Policy) -> Option<Problem> {
+    let secret = &policy.guards.password.as_ref()?.secret;
     let error = facts.password_errors.get(secret)?;
     let object = ObjectName::new("Secret", &secret.namespace, &secret.name);
 
     let cause = Cause::new(format!(
-        "Ingress {} refuses the users of Secret {}",
-        ingress.name.name, secret.name
+        "{owner} refuses the users of Secret {}",
+        secret.name
     ))
     .because(format!("the Secret cannot be used: {error}"))
     .mend("write the file `auth` with `htpasswd -B -c auth USER`, and put it into the Secret");
@@ -41,12 +42,7 @@ fn passwords(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
         )),
         _ => cause,
     };
-    let problem = Problem::new(
-        Code::IngressPasswordsInvalid,
-        Severity::Act,
-        ingress.name.clone(),
-        cause,
-    );
+    let problem = owner.problem(Code::IngressPasswordsInvalid, Severity::Act, cause);
     Some(
         problem
             .with_subject(format!("{}/{}", secret.namespace, secret.name))
@@ -54,15 +50,16 @@ fn passwords(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
     )
 }
 
-fn sign_in(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
-    let url = &ingress.policy.guards.sign_in.as_ref()?.url;
-    let host = url
-        .host
-        .as_ref()
-        .or(ingress.routes.first().map(|route| &route.host))?;
+fn sign_in(
+    facts: &Facts,
+    owner: Owner,
+    policy: &Policy,
+    own_host: Option<&str>,
+) -> Option<Problem> {
+    let url = &policy.guards.sign_in.as_ref()?.url;
+    let host = url.host.as_deref().or(own_host)?;
     let cause = Cause::new(format!(
-        "Ingress {} is shut, because its sign-in service {host} fails",
-        ingress.name.name
+        "{owner} is shut, because its sign-in service {host} fails"
     ))
     .mend("check that the service runs, and the host, port and path in auth-url");
     let problem = |cause| {
@@ -71,20 +68,16 @@ fn sign_in(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
             .map(|service| ObjectName::new("Service", service.namespace, service.name));
         let subject = url
             .port
-            .map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
-        Problem::new(
-            Code::IngressSignInFailing,
-            Severity::Act,
-            ingress.name.clone(),
-            cause,
-        )
-        .with_subject(subject)
-        .depending_on(service)
+            .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+        owner
+            .problem(Code::IngressSignInFailing, Severity::Act, cause)
+            .with_subject(subject)
+            .depending_on(service)
     };
 
-    if let Some(why) = service_fault(facts, ingress, url) {
+    if let Some(why) = service_fault(facts, owner, url) {
         return Some(
-            problem(cause.because(why)).early_if(facts.is_within(APPLY_SECONDS, ingress.edited)),
+            problem(cause.because(why)).early_if(facts.is_within(APPLY_SECONDS, owner.edited)),
         );
     }
 
@@ -95,9 +88,7 @@ fn sign_in(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
                 namespace,
                 ingress: name,
                 calls,
-            } if *namespace == ingress.name.namespace && *name == ingress.name.name => {
-                Some((node, calls))
-            }
+            } if owner.is_observed(namespace, name) => Some((node, calls)),
             _ => None,
         })?;
     let cause = cause
@@ -110,10 +101,10 @@ fn sign_in(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
 }
 
 /// The faults that show without a request.
-fn service_fault(facts: &Facts, ingress: &Ingress, url: &SignInUrl) -> Option<String> {
+fn service_fault(facts: &Facts, owner: Owner, url: &SignInUrl) -> Option<String> {
     let name = url
         .service()
-        .filter(|name| !facts.is_one_namespace || name.namespace == ingress.name.namespace)?;
+        .filter(|name| !facts.is_one_namespace || name.namespace == owner.name.namespace)?;
     let Some(service) = facts.routing.service(name.namespace, name.name) else {
         return Some(format!(
             "Service {}/{} does not exist",

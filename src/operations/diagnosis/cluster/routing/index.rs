@@ -1,5 +1,6 @@
 //! Matches pods and workloads with the Services that select them, and keeps a few fields of each.
 
+use super::ingress::Backend;
 use super::service::{Labels, Service, labels_at, protocol_of};
 use super::time_at;
 use crate::cluster::objects::{is_ignored, name_of};
@@ -200,6 +201,13 @@ impl Routing {
     pub(super) fn service_mut(&mut self, namespace: &str, name: &str) -> Option<&mut Service> {
         self.services
             .get_mut(&ObjectName::new("Service", namespace, name))
+    }
+
+    pub(super) fn add_backend(&mut self, backend: &Backend) {
+        let service = self.service_mut(&backend.namespace, &backend.service);
+        for port in service.into_iter().flat_map(|service| &mut service.ports) {
+            port.is_backend |= port.is_named_by(&backend.port);
+        }
     }
 
     fn intern(&mut self, namespace: &str, labels: Labels) -> Arc<Labels> {

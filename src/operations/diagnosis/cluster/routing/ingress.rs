@@ -1,12 +1,13 @@
 //! The fields of an Ingress that the checks need.
 
+use super::owner::{Owner, has_issuer};
 use super::{last_edit, time_at};
 use crate::cluster::objects::{is_ignored, name_of};
 use crate::problem::ObjectName;
 use coracle_ingress_rules::annotations::translate;
 use coracle_ingress_rules::classes::{CLASS, class_of, is_ours, serving_class};
 use coracle_ingress_rules::route::Policy;
-use coracle_object::json_fields::{at, integer, list, map, present, text};
+use coracle_object::json_fields::{at, integer, list, present, text};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,6 +52,7 @@ pub enum Path {
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub struct Backend {
+    pub namespace: String,
     /// Empty if it is another resource.
     pub service: String,
     /// Its number or name.
@@ -78,7 +80,6 @@ impl Ingress {
             secret: ObjectName::new("Secret", &name.namespace, text(tls, "/secretName")),
         });
         let addresses = list(ingress, "/status/loadBalancer/ingress").iter();
-        let mut annotations = map(ingress, "/metadata/annotations").keys();
 
         Ingress {
             class: class.map(str::to_owned),
@@ -95,12 +96,19 @@ impl Ingress {
                 .map(|entry| [text(entry, "/ip"), text(entry, "/hostname")].concat())
                 .collect(),
             is_overdue: coracle_object_status::assess("Ingress", ingress, now).has_failed(),
-            has_issuer: annotations
-                .any(|key| key.starts_with("cert-manager.io/") || key == "kubernetes.io/tls-acme"),
+            has_issuer: has_issuer(ingress),
             is_ignored: is_ignored(ingress),
             created: time_at(ingress, "/metadata/creationTimestamp"),
             edited: last_edit(ingress),
             name,
+        }
+    }
+
+    pub fn owner(&self) -> Owner<'_> {
+        Owner {
+            name: &self.name,
+            is_ours: self.is_ours,
+            edited: self.edited,
         }
     }
 
@@ -118,6 +126,7 @@ fn routes(ingress: &Value) -> Vec<Route> {
         host: host.to_owned(),
         path,
         backend: Backend {
+            namespace: text(ingress, "/metadata/namespace").to_owned(),
             service: text(backend, "/service/name").to_owned(),
             port: match text(backend, "/service/port/name") {
                 "" => integer(backend, "/service/port/number").to_string(),

@@ -3,11 +3,10 @@
 use super::claims::Claims;
 use super::facts::{Facts, node_addresses};
 use super::ingress::Ingress;
+use super::owner::Owner;
 use super::service::Service;
 use super::{APPLY_SECONDS, act_if, certificates};
 use crate::cause::Cause;
-use crate::cluster::nodes::is_ready;
-use crate::cluster::objects::name_of;
 use crate::problem::{Code, ObjectName, Problem, Severity};
 use coracle_ingress_rules::classes::{
     CLASS, CONTROLLER, OTHER_CLASSES, can_take_over, other_classes,
@@ -26,19 +25,24 @@ pub fn problems(facts: &Facts, ingress: &Ingress) -> Vec<Problem> {
     if let Some(problem) = missing_class(facts, ingress).or_else(|| not_served(facts, ingress)) {
         return vec![problem.with_subject(ingress.class.clone().unwrap_or_default())];
     }
+    taken_ports(facts, ingress.owner())
+}
 
+/// For an Ingress, or a Gateway on the same ports.
+pub fn taken_ports(facts: &Facts, owner: Owner) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for node in facts.ingress_nodes().filter(|_| ingress.is_ours) {
+    for node in facts.ingress_nodes().filter(|_| owner.is_ours) {
         let name = text(node, "/metadata/name");
         for observation in facts.observations.get(name).into_iter().flatten() {
             if let Observation::IngressPort { port, error } = observation {
                 let cause = Cause::new(format!(
-                    "Ingress {} gets no requests on port {port} of node {name}",
-                    ingress.name.name
+                    "{owner} gets no requests on port {port} of node {name}"
                 ));
                 let cause = taken_port(facts, node, i64::from(*port), error.as_deref(), cause);
                 problems.extend(cause.map(|cause| {
-                    problem(Code::IngressPortTaken, ingress, cause).with_subject(port.to_string())
+                    owner
+                        .problem(Code::IngressPortTaken, Severity::Act, cause)
+                        .with_subject(port.to_string())
                 }));
             }
         }
@@ -140,8 +144,13 @@ fn advise_other_class(facts: &Facts, class: &str, cause: Cause) -> Cause {
     }
 }
 
+pub fn without_server(cause: Cause) -> Cause {
+    cause
+        .because("no ready server runs the built-in ingress")
+        .mend("start a server with --ingress, or install another controller")
+}
+
 fn not_served(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
-    let has_no_server = !facts.nodes.is_empty() && !facts.ingress_nodes().any(is_ready);
     let is_unclaimed =
         ingress.class.is_none() && !ingress.is_ours && !has_other_controller(facts, ingress);
     let cause = Cause::new(format!(
@@ -151,13 +160,10 @@ fn not_served(facts: &Facts, ingress: &Ingress) -> Option<Problem> {
     let problem = |cause| problem(Code::IngressNotServed, ingress, cause);
     let is_new = facts.is_within(APPLY_SECONDS, ingress.edited);
 
-    if has_no_server && (ingress.is_ours || is_unclaimed) {
-        let cause = cause
-            .because("no ready server runs the built-in ingress")
-            .mend("start a server with --ingress, or install another controller");
+    if facts.lacks_ingress_server() && (ingress.is_ours || is_unclaimed) {
         return Some(
-            problem(cause)
-                .depending_on(facts.ingress_nodes().map(|node| name_of("Node", node)))
+            problem(without_server(cause))
+                .depending_on(facts.ingress_node_names())
                 .early_if(is_new),
         );
     }

@@ -1,9 +1,9 @@
 //! Adds what the leader reports about issuing to the verdict on a TLS Secret.
 
+use super::certificates::Usage;
 use super::facts::Facts;
-use super::ingress::{Ingress, Tls};
 use crate::cause::Cause;
-use crate::problem::{Code, Problem, Severity};
+use crate::problem::{Code, ObjectName, Problem, Severity};
 use coracle_client::{Client, ClientError, object_path};
 use coracle_ingress_rules::issuance::{Entry, REPORT_KEY, REPORT_NAME, Report, State};
 use coracle_object::json_fields::Fields;
@@ -33,39 +33,32 @@ pub async fn read(client: &Client) -> Result<Option<Report>, ClientError> {
     serde_json::from_str(json).map_err(|error| ClientError::Decode(error.to_string()))
 }
 
-fn id(tls: &Tls) -> String {
-    format!("{}/{}", tls.secret.namespace, tls.secret.name)
+fn id(secret: &ObjectName) -> String {
+    format!("{}/{}", secret.namespace, secret.name)
 }
 
-pub fn entry<'a>(facts: &'a Facts, tls: &Tls) -> Option<&'a Entry> {
-    facts.issuance.as_ref()?.secrets.get(&id(tls))
+pub fn entry<'a>(facts: &'a Facts, secret: &ObjectName) -> Option<&'a Entry> {
+    facts.issuance.as_ref()?.secrets.get(&id(secret))
 }
 
 /// `found` is what is wrong with the Secret itself.
-pub fn explain(
-    facts: &Facts,
-    ingress: &Ingress,
-    tls: &Tls,
-    found: Option<Problem>,
-) -> Option<Problem> {
-    let Some(entry) = entry(facts, tls) else {
+pub fn explain(facts: &Facts, usage: &Usage, found: Option<Problem>) -> Option<Problem> {
+    let Usage { owner, secret, .. } = *usage;
+    let Some(entry) = entry(facts, secret) else {
         return found;
     };
     let is_being_issued = match entry.state {
         State::Failed | State::Orphaned => false,
         State::Ordering if found.is_some() => true,
         // The leader may not have seen the edit yet.
-        State::Ready if facts.is_within(super::APPLY_SECONDS, ingress.edited) => {
+        State::Ready if facts.is_within(super::APPLY_SECONDS, owner.edited) => {
             return found.map(|problem| problem.early_if(true));
         }
         _ => return found,
     };
 
     let has_code = |code: Code| found.as_ref().is_some_and(|problem| problem.code == code);
-    let certificate = format!(
-        "the certificate of Ingress {} in Secret {}",
-        ingress.name.name, tls.secret.name
-    );
+    let certificate = format!("the certificate of {owner} in Secret {}", secret.name);
     let (code, verdict) = if has_code(Code::IngressCertificateExpired) {
         (Code::IngressCertificateExpired, "has expired".to_owned())
     } else if has_code(Code::IngressCertificateInvalid) {
@@ -95,19 +88,14 @@ pub fn explain(
             .mend(format!(
                 "the next attempt is in {delay}; unless the authority's rate limit holds, you can retry now"
             ))
-            .command(format!("coracle tls renew {}", id(tls)));
+            .command(format!("coracle tls renew {}", id(secret)));
     }
 
     let severity = found.map_or(Severity::Watch, |problem| problem.severity);
-    let problem = Problem::new(
-        code,
-        severity,
-        ingress.name.clone(),
-        with_clock(facts, cause),
-    );
+    let problem = owner.problem(code, severity, with_clock(facts, cause));
     Some(
         problem
-            .with_subject(id(tls))
+            .with_subject(id(secret))
             .early_if(is_being_issued && facts.is_within(ORDER_SECONDS, entry.since)),
     )
 }

@@ -1,4 +1,4 @@
-//! Judges everything between a client and a pod: Services, Ingresses, NetworkPolicies and webhooks.
+//! Judges everything between a client and a pod: Services, Ingresses, Gateways, routes, NetworkPolicies and webhooks.
 //!
 //! [`Routing`] takes the Services, then the pods and workloads, one by one. `facts.rs` reads the rest. The other files
 //! are pure functions of those facts.
@@ -9,11 +9,13 @@ mod certificates;
 mod claims;
 mod endpoints;
 mod facts;
+mod gateway;
 mod guards;
 mod index;
 mod ingress;
 mod ingress_controllers;
 mod issuance;
+mod owner;
 mod policies;
 mod ports;
 mod service;
@@ -21,8 +23,10 @@ mod service;
 mod tests;
 mod webhooks;
 
+pub use gateway::{JUDGED as JUDGED_GATEWAY_KINDS, certificate_secrets, gateway_kind};
 pub use index::Routing;
 pub use issuance::read as read_issuance;
+pub use owner::observed_name;
 pub use service::ungranted_port;
 
 use super::node_reports::NodeReports;
@@ -93,7 +97,7 @@ impl Routing {
     }
 }
 
-/// For `coracle why`: all that keeps the Services and Ingresses of a namespace from answering, even on purpose.
+/// For `coracle why`: all that keeps the Services, Ingresses, Gateways and routes of a namespace from answering, even on purpose.
 pub async fn routing_problems(client: &Client, namespace: &str) -> Vec<Problem> {
     let mut routing = Routing::default();
     for (group, resource, kind) in INDEXED {
@@ -127,6 +131,14 @@ pub async fn routing_problems(client: &Client, namespace: &str) -> Vec<Problem> 
     problems
 }
 
+/// The problems of Ingresses, Gateways and routes.
+#[derive(Default)]
+struct Findings {
+    own: Vec<Problem>,
+    /// Their subject is a cause that other objects may have too.
+    shared: Vec<Problem>,
+}
+
 fn judge(facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
     for service in facts.routing.services.values() {
@@ -139,7 +151,7 @@ fn judge(facts: &Facts) -> Vec<Problem> {
         }
         problems.extend(addresses::problem(facts, service));
         problems.extend(addresses::other_balancer(service));
-        // Its endpoints are judged with the Ingresses.
+        // Its endpoints are judged with the Ingresses and Gateways.
         if service.is_ingress {
             continue;
         }
@@ -160,22 +172,32 @@ fn judge(facts: &Facts) -> Vec<Problem> {
     }
 
     let claims = claims::Claims::new(&facts.ingresses);
-    let mut shared = Vec::new();
+    let mut found = Findings::default();
     for ingress in &facts.ingresses {
         if ingress.is_ignored && !facts.is_thorough {
             continue;
         }
-        problems.extend(backends::problems(facts, ingress, &by_service));
-        problems.extend(ingress_controllers::rule_problems(facts, &claims, ingress));
+        let Findings { own, shared } = &mut found;
+        let owner = ingress.owner();
+        let host = ingress.routes.first().map(|route| route.host.as_str());
+        own.extend(backends::problems(
+            facts,
+            owner,
+            ingress.backends(),
+            &by_service,
+        ));
+        own.extend(ingress_controllers::rule_problems(facts, &claims, ingress));
         shared.extend(ingress_controllers::problems(facts, ingress));
         shared.extend(ingress_controllers::closed(ingress));
-        shared.extend(guards::problems(facts, ingress));
+        shared.extend(guards::problems(facts, owner, &ingress.policy, host));
         shared.extend(certificates::problems(facts, ingress));
     }
+    gateway::judge(facts, &by_service, &mut found);
+    problems.extend(found.own);
     problems.extend(if facts.is_thorough {
-        shared
+        found.shared
     } else {
-        merge_equal_causes(shared)
+        merge_equal_causes(found.shared)
     });
 
     problems.extend(webhooks::problems(facts));
@@ -193,7 +215,7 @@ fn judge(facts: &Facts) -> Vec<Problem> {
     problems
 }
 
-/// Many Ingresses fail for one certificate or controller, which is their problems' subject. The oldest stands for all.
+/// Many objects fail for one certificate or controller, which is their problems' subject. The first stands for all.
 fn merge_equal_causes(problems: Vec<Problem>) -> Vec<Problem> {
     let mut merged: Vec<Problem> = Vec::new();
     let mut positions = BTreeMap::new();

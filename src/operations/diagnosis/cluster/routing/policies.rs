@@ -109,14 +109,19 @@ fn has_members(facts: &Facts, peer: &Peer) -> bool {
 }
 
 fn is_backend_of_built_in_ingress(facts: &Facts, service: &Service, port: &Port) -> bool {
-    facts
-        .ingresses
-        .iter()
-        .filter(|ingress| ingress.is_ours && ingress.name.namespace == service.name.namespace)
-        .flat_map(|ingress| &ingress.routes)
-        .any(|route| {
-            route.backend.service == service.name.name && port.is_named_by(&route.backend.port)
-        })
+    let ingresses = facts.ingresses.iter().filter(|ingress| ingress.is_ours);
+    let of_ingresses =
+        ingresses.flat_map(|ingress| ingress.routes.iter().map(|route| &route.backend));
+    let routes = facts.gateway_api.routes.iter();
+    let of_routes = routes
+        .filter(|route| route.owner().is_ours)
+        .flat_map(|route| &route.backends);
+
+    of_ingresses.chain(of_routes).any(|backend| {
+        backend.namespace == service.name.namespace
+            && backend.service == service.name.name
+            && port.is_named_by(&backend.port)
+    })
 }
 
 pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {

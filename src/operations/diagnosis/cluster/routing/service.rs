@@ -5,6 +5,7 @@ use super::last_edit;
 use crate::cluster::objects::{is_ignored, name_of};
 use crate::problem::ObjectName;
 use coracle_ingress_rules::annotations::ServiceOptions;
+use coracle_ingress_rules::gateway::SERVICE_PREFIX;
 use coracle_object::json_fields::{Fields, at, integer, list, map, text};
 use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, OTHER_LOAD_BALANCER, ingress};
 use coracle_records::held_ports::{self, HELD_PORTS};
@@ -32,7 +33,7 @@ pub struct Service {
     pub balancer_class: String,
     /// The controller to which the built-in load balancer has given way.
     pub other_balancer: Option<String>,
-    /// It stands for the built-in ingress.
+    /// It stands for the built-in ingress, or for one of its Gateways.
     pub is_ingress: bool,
     /// It asks for a certain address, but is no load balancer.
     pub has_unused_address: bool,
@@ -60,7 +61,7 @@ pub struct Port {
     pub target_name: Option<String>,
     /// The ready ones.
     pub endpoints: BTreeSet<SocketAddr>,
-    /// An Ingress leads here.
+    /// An Ingress or a route leads here.
     pub is_backend: bool,
 }
 
@@ -121,7 +122,7 @@ impl Service {
             || map(service, "/metadata/annotations").contains_key(ingress::CHOSEN_ADDRESSES);
         Service {
             is_ingress: name.namespace == ingress::NAMESPACE
-                && name.name == ingress::SERVICE
+                && (name.name == ingress::SERVICE || name.name.starts_with(SERVICE_PREFIX))
                 && service.field(["metadata", "labels", ingress::MANAGER_LABEL])
                     == ingress::MANAGER,
             has_unused_address: has_chosen_address && kind != "LoadBalancer",

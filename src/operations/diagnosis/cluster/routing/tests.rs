@@ -12,11 +12,11 @@ use coracle_object::time::unix_seconds;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const NOW: &str = "2030-01-01T00:00:00Z";
+pub const NOW: &str = "2030-01-01T00:00:00Z";
 const VALIDATING: &str = "ValidatingWebhookConfiguration";
 
 /// Its lifetime is in days from now.
-fn secret(host: &str, from: i64, until: i64) -> Value {
+pub fn secret(host: &str, from: i64, until: i64) -> Value {
     let day = |days: i64| {
         rcgen::date_time_ymd(2029, 1, 1) + Duration::from_hours(24 * (365 + days) as u64)
     };
@@ -33,12 +33,12 @@ fn rules(host: &str, service: &str, port: Value) -> Value {
     json!({"spec": {"rules": [{"host": host, "http": {"paths": [path, path]}}]}})
 }
 
-fn merged(mut object: Value, patch: Value) -> Value {
+pub fn merged(mut object: Value, patch: Value) -> Value {
     json_patch::merge(&mut object, &patch);
     object
 }
 
-fn site() -> Value {
+pub fn site() -> Value {
     let labels = json!({"app": "web", "tier": "1", "kubernetes.io/service-name": "web"});
     let metadata = json!({"namespace": "a", "name": "web", "labels": labels, "creationTimestamp": "2029-01-01T00:00:00Z"});
     let ready = json!([{"type": "Ready", "status": "True"}]);
@@ -132,7 +132,7 @@ fn closed(port: u16, patch: Value) -> Value {
     json!([merged(failure, patch)])
 }
 
-fn calls(count: u64, seconds: u64) -> Value {
+pub fn calls(count: u64, seconds: u64) -> Value {
     json!({"count": count, "secondsSinceFirst": seconds, "secondsSinceLast": 1, "error": "it fails"})
 }
 
