@@ -5,7 +5,7 @@ use coracle_client::{encode_segment, object_path};
 use serde_json::{Value, json};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
-/// The permissions that the role `view` lacks: nodes, volumes and the like, which are in no namespace.
+/// The permissions that the role `view` lacks: nodes, volumes and the like, which are in no namespace, and Gateways with their routes.
 const VIEWER: &str = "coracle:console";
 
 /// What a link may do.
@@ -48,8 +48,14 @@ impl Account<'_> {
                 self.binding(VIEWER, VIEWER),
                 self.binding("coracle:console-view", "view"),
             ],
-            (Some(_), true) => vec![self.binding("coracle:console-edit", "edit")],
-            (Some(_), false) => vec![self.binding("coracle:console-view", "view")],
+            (Some(_), true) => vec![
+                self.binding("coracle:console-edit", "edit"),
+                self.binding("coracle:console-edit-routes", "coracle:edit-routes"),
+            ],
+            (Some(_), false) => vec![
+                self.binding("coracle:console-view", "view"),
+                self.binding("coracle:console-view-routes", "coracle:view-routes"),
+            ],
         };
 
         all.push((
@@ -85,6 +91,7 @@ fn viewer_role() -> (String, Value) {
             rule("", &["nodes", "persistentvolumes"]),
             rule("storage.k8s.io", &["storageclasses", "volumeattachments"]),
             rule("apiextensions.k8s.io", &["customresourcedefinitions"]),
+            rule("gateway.networking.k8s.io", &["gateways", "grpcroutes", "httproutes"]),
             rule("coracle.dev", &["sites"]),
             {"nonResourceURLs": ["/coracle/status", "/coracle/sites"], "verbs": ["get"]},
         ],

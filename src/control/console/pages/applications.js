@@ -11,6 +11,7 @@ import { title } from './object.js';
 import { PROJECT, annotation, isOfCompose, sourceOf } from './origin.js';
 import { facts, link, outside, problemCard, prose, rows, section } from './parts.js';
 import { followLoads, loadOf } from './pod_load.js';
+import { followRouteLinks } from './route_links.js';
 import { covers, followStatus, judgeObject, lastBackupOf, lookUp } from './status.js';
 import { texts as t } from './texts.js';
 import { otherAddresses, webLinks } from './web_links.js';
@@ -72,6 +73,7 @@ export function application(page) {
 
   const collections = Object.fromEntries([...KINDS, 'CronJob', 'Pod', 'Service', 'Ingress', 'PersistentVolumeClaim'].map((kind) => [kind, page.follow(pathOf(resourceOf(kind), namespace))]));
   const all = (...kinds) => kinds.flatMap((kind) => collections[kind].all.map((object) => ({ ...object, kind }))).sort(byName);
+  const readRoutes = followRouteLinks(page, namespace);
   const followed = followStatus(page, namespace);
   followLoads(page, namespace);
   may('patch', 'apps', 'deployments', namespace).then((allowed) => ((page.state.mayChange = allowed), page.update()));
@@ -87,9 +89,10 @@ export function application(page) {
     const barePods = all('Pod').filter(({ metadata }) => !metadata.ownerReferences?.length);
     const isEmpty = !listed.length && !barePods.length;
     const { state, problems } = judgeApplication(status, namespace, isStopped(workloads, ({ spec }) => spec.replicas === 0) && barePods.every(isFinished));
-    const failed = Object.values(collections).find(({ error }) => error);
+    const routes = readRoutes();
+    const failed = [...Object.values(collections), routes].find(({ error }) => error);
     const claims = all('PersistentVolumeClaim');
-    const links = addresses(all('Ingress', 'Service'));
+    const links = addresses(all('Ingress', 'Service'), routes.links);
     return [
       title({ kind: isCompose ? t.composeProject : t.namespace, name: namespace }, isEmpty && !problems.length ? undefined : state),
       h('div', { class: 'actions', key: 'actions' },
@@ -111,8 +114,8 @@ export function application(page) {
   };
 }
 
-function addresses(objects) {
-  const links = new Set(objects.flatMap((object) => webLinks(object.kind, object)));
+function addresses(objects, ofRoutes) {
+  const links = new Set([...ofRoutes, ...objects.flatMap((object) => webLinks(object.kind, object))]);
   const others = objects.filter((object) => object.spec.type === 'LoadBalancer' && otherAddresses(object).length);
   return [
     [...links].map((href) => h('p', { key: href }, outside(href))),

@@ -17,6 +17,9 @@ const GROUPS = {
   Job: ['batch', 'v1', 'jobs'],
   CronJob: ['batch', 'v1', 'cronjobs'],
   Ingress: ['networking.k8s.io', 'v1', 'ingresses'],
+  Gateway: ['gateway.networking.k8s.io', 'v1', 'gateways'],
+  HTTPRoute: ['gateway.networking.k8s.io', 'v1', 'httproutes'],
+  GRPCRoute: ['gateway.networking.k8s.io', 'v1', 'grpcroutes'],
   Site: ['coracle.dev', 'v1', 'sites'],
 };
 

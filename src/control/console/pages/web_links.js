@@ -10,7 +10,11 @@ const SCHEMES = { 80: 'http', 3000: 'http', 8000: 'http', 8080: 'http', 443: 'ht
 const OTHER_PORTS = [22, 25, 53, 1883, 3306, 5432, 6379, 8883];
 
 export function webLinks(kind, object) {
-  const all = kind === 'Ingress' ? ofIngress(object) : kind === 'Service' ? ofService(object) : [];
+  return usableLinks(kind === 'Ingress' ? ofIngress(object) : kind === 'Service' ? ofService(object) : []);
+}
+
+/** Those of one object's addresses that a page shows. */
+export function usableLinks(all) {
   return [...new Set(all.filter(isWebAddress))].slice(0, LINKS_MAX);
 }
 
@@ -35,7 +39,7 @@ function endpoints({ spec = {}, status }) {
 }
 
 /** `undefined`: nothing says that the port speaks HTTP. */
-function schemeOf({ protocol = 'TCP', appProtocol, name = '', port, targetPort }) {
+export function schemeOf({ protocol = 'TCP', appProtocol, name = '', port, targetPort }) {
   if (protocol !== 'TCP') return undefined;
   const words = (appProtocol ?? name).toLowerCase().split('-');
   if (words.some((word) => ['https', 'websecure'].includes(word))) return 'https';
@@ -65,7 +69,7 @@ export function portsOf({ spec: { ports = [] } }) {
   return ports.map(({ port, protocol }) => (isAllTcp ? String(port) : `${port}/${protocol}`));
 }
 
-function bracketed(address) {
+export function bracketed(address) {
   return address?.includes(':') ? `[${address}]` : address;
 }
 

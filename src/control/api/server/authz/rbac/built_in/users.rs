@@ -1,6 +1,9 @@
-//! Permissions of users in a namespace: the parts of the roles `view`, `edit` and `admin`.
+//! Permissions of users in a namespace: the parts of the roles `view`, `edit` and `admin`, and the roles for routes.
 
-use super::{GROUP, Grant, READ, Role, WRITE};
+use super::{GROUP, Grant, READ, Role, WRITE, role};
+use coracle_ingress_rules::gateway::GROUP as GATEWAY_API;
+
+const ROUTES: &str = "grpcroutes httproutes";
 
 pub(super) const ROLES: &[Role] = &[
     Role {
@@ -101,4 +104,13 @@ pub(super) const ROLES: &[Role] = &[
             ),
         ],
     },
+    // Upstream's `view` and `edit` lack Gateway API, so these are not aggregated. The console's links have them.
+    role("coracle:view-routes", &[Grant(READ, GATEWAY_API, ROUTES)]),
+    role(
+        "coracle:edit-routes",
+        &[
+            Grant(READ, GATEWAY_API, ROUTES),
+            Grant(WRITE, GATEWAY_API, ROUTES),
+        ],
+    ),
 ];
