@@ -3,6 +3,7 @@
 mod applications;
 pub mod browser;
 mod controls;
+mod gateway;
 mod input;
 mod interruptions;
 mod judgement;
@@ -22,6 +23,7 @@ use applications::{
     a_wide_window_works_with_applications_through_an_agent,
 };
 use browser::Browser;
+use gateway::routes_have_problems_and_links;
 use interruptions::{a_log_resumes_and_is_searched_whole, a_silent_node_is_not_shown_as_well};
 use judgement::the_pages_show_the_servers_judgement;
 use one_shots::a_crashed_service_is_no_one_shot;
@@ -44,6 +46,7 @@ tests![
     the_pages_show_the_servers_judgement,
     a_site_loses_a_server_and_then_its_quorum,
     a_silent_node_is_not_shown_as_well,
+    routes_have_problems_and_links,
     a_log_resumes_and_is_searched_whole,
     a_crashed_service_is_no_one_shot,
     a_phone_pastes_manifests,

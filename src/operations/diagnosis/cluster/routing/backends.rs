@@ -171,16 +171,14 @@ fn tls_problem(facts: &Facts, owner: Owner, backend: &Backend) -> Option<Problem
 }
 
 fn closed(owner: Owner, service: &Service) -> Option<Problem> {
-    let why = service.refusal.as_ref().filter(|_| owner.is_ours)?;
+    // Routes read no annotations of Services.
+    let why = (service.refusal.as_ref()).filter(|_| owner.is_ours && owner.is_ingress())?;
     let cause = Cause::new(format!(
         "{owner} does not serve Service {}",
         service.name.name
     ))
     .because(format!("the routes to that Service are closed, as {why}"))
-    .mend(format!(
-        "correct that annotation of the Service, or replace it with one on the {}",
-        owner.name.kind
-    ));
+    .mend("correct that annotation of the Service, or replace it with one on the Ingress");
     Some(owner.problem(Code::IngressClosed, Severity::Act, cause))
 }
 

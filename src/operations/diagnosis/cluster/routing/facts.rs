@@ -14,8 +14,8 @@ use crate::gather::{events, fetch};
 use crate::problem::{ObjectName, Problem};
 use coracle_client::{Client, ClientError, object_path};
 use coracle_ingress_rules::classes::CLASS;
-use coracle_ingress_rules::gateway;
 use coracle_ingress_rules::gateway::objects::Name;
+use coracle_ingress_rules::gateway::service_name;
 use coracle_ingress_rules::guards::PasswordSecret;
 use coracle_ingress_rules::passwords::{Passwords, PasswordsError};
 use coracle_node_health::path_checks::Observation;
@@ -403,13 +403,4 @@ pub fn node_addresses(node: &Value) -> BTreeSet<std::net::IpAddr> {
     addresses
         .filter_map(|entry| text(entry, "/address").parse().ok())
         .collect()
-}
-
-pub fn service_name(gateway: &Name) -> String {
-    format!(
-        "{}{}-{}",
-        gateway::SERVICE_PREFIX,
-        gateway.namespace,
-        gateway.name
-    )
 }

@@ -3,12 +3,12 @@
 use super::objects::KnownGateways;
 use crate::cluster::consequences::fold;
 use crate::cluster::routing::certificates::Secret;
-use crate::cluster::routing::facts::{Facts, service_name};
+use crate::cluster::routing::facts::Facts;
 use crate::cluster::routing::policies::Policy;
 use crate::cluster::routing::tests::{NOW, calls, merged, secret};
 use crate::problem::{ObjectName, Problem};
 use coracle_ingress_rules::gateway::objects::Name;
-use coracle_ingress_rules::gateway::{CONTROLLER, Kind};
+use coracle_ingress_rules::gateway::{CONTROLLER, Kind, service_name};
 use coracle_ingress_rules::passwords::Passwords;
 use coracle_object::time::unix_seconds;
 use serde_json::{Value, json};
