@@ -7,6 +7,7 @@ use crate::common::{TestNode, run, wait_for_output};
 use crate::lab::Lab;
 
 const OBJECTS: &str = r"
+---
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: web, namespace: shop}, spec: {type: ExternalName, externalName: web.test}}
