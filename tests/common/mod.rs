@@ -10,6 +10,7 @@ pub mod background;
 pub mod busybox;
 pub mod downloads;
 pub mod fleet;
+pub mod gateway;
 pub mod host;
 pub mod lab;
 pub mod leaks;

@@ -2,6 +2,7 @@
 
 use super::Browser;
 use super::applications::link;
+use crate::common::gateway::define_kinds;
 use crate::common::host::require_programs;
 use crate::common::{TestNode, run, wait_for_output};
 use crate::lab::Lab;
@@ -83,32 +84,4 @@ fn the_role_view_does_without_routes(node: &TestNode) {
         || run(node.kubectl_command().args(ask)),
         &[r#""well":true"#, r#""complete":true"#, "httproutes"],
     );
-}
-
-/// Without their schemas.
-fn define_kinds(node: &TestNode) {
-    for (kind, plural, scope) in [
-        ("GatewayClass", "gatewayclasses", "Cluster"),
-        ("HTTPRoute", "httproutes", "Namespaced"),
-        ("GRPCRoute", "grpcroutes", "Namespaced"),
-        ("Gateway", "gateways", "Namespaced"),
-    ] {
-        let name = format!("{plural}.gateway.networking.k8s.io");
-        let schema =
-            serde_json::json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
-        let definition = serde_json::json!({
-            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-            "metadata": {"name": name, "annotations": {"api-approved.kubernetes.io": "unapproved"}},
-            "spec": {"group": "gateway.networking.k8s.io", "scope": scope, "names": {"kind": kind, "plural": plural},
-                "versions": [{"name": "v1", "served": true, "storage": true, "subresources": {"status": {}},
-                    "schema": {"openAPIV3Schema": schema}}]},
-        });
-        node.apply(&definition.to_string());
-        node.kubectl(&[
-            "wait",
-            "--for=condition=Established",
-            &format!("crd/{name}"),
-        ])
-        .must();
-    }
 }

@@ -103,7 +103,7 @@ pub fn fold(mut problems: Vec<Problem>) -> Vec<Problem> {
 
 /// For the position of each consequence, that of its cause.
 fn direct_causes(problems: &[Problem]) -> BTreeMap<usize, usize> {
-    let mut outages: BTreeMap<&ObjectName, usize> = BTreeMap::new();
+    let mut outages: BTreeMap<(&ObjectName, Option<&str>), usize> = BTreeMap::new();
     let mut failing: BTreeMap<&ObjectName, usize> = BTreeMap::new();
     for (at, problem) in problems
         .iter()
@@ -113,7 +113,9 @@ fn direct_causes(problems: &[Problem]) -> BTreeMap<usize, usize> {
         // The pods of a workload with a missing reference may still run.
         if is_outage(problem) && problem.code != Code::ReferenceMissing {
             for object in problem.object.iter().chain(&problem.affected) {
-                outages.entry(object).or_insert(at);
+                for subject in [None, Some(problem.subject.as_str())] {
+                    outages.entry((object, subject)).or_insert(at);
+                }
             }
         }
         if is_one_of(problem, &[Code::PodsNotReady, Code::PodsNotCreated]) {
@@ -126,10 +128,11 @@ fn direct_causes(problems: &[Problem]) -> BTreeMap<usize, usize> {
         .position(|problem| problem.code == Code::NoQuorum);
     let mut causes = BTreeMap::new();
     for (at, problem) in problems.iter().enumerate() {
+        let subject = problem.depends_on_subject.as_deref();
         let mut found = problem
             .depends_on
             .iter()
-            .filter_map(|object| outages.get(object).copied());
+            .filter_map(|object| outages.get(&(object, subject)).copied());
         let cause = found
             .find(|cause| *cause != at)
             .or(no_quorum.filter(|_| is_one_of(problem, &WITHOUT_CAUSE)));

@@ -55,6 +55,9 @@ pub struct Problem {
     /// If one of these objects is out of order, this problem is only a consequence.
     #[serde(skip)]
     pub depends_on: Vec<ObjectName>,
+    /// If present, only those objects' problems with this subject are its cause.
+    #[serde(skip)]
+    pub depends_on_subject: Option<String>,
     /// The object still has time, so the status lists this as progress.
     #[serde(skip)]
     pub is_early: bool,
@@ -148,6 +151,7 @@ impl Problem {
             backup_of: Vec::new(),
             silenced_until: None,
             depends_on: Vec::new(),
+            depends_on_subject: None,
             is_early: false,
             may_recover: false,
             may_be_standby: false,
@@ -170,6 +174,12 @@ impl Problem {
     pub fn depending_on(mut self, objects: impl IntoIterator<Item = ObjectName>) -> Problem {
         self.depends_on.extend(objects);
         self
+    }
+
+    /// Makes it the consequence of one problem among those of `object`, such as that of one listener.
+    pub fn following(mut self, object: &ObjectName, root: &Problem) -> Problem {
+        self.depends_on_subject = Some(root.subject.clone());
+        self.depending_on([object.clone()]).early_if(root.is_early)
     }
 
     pub fn early_if(mut self, is_early: bool) -> Problem {
@@ -210,6 +220,12 @@ impl Problem {
     /// As `coracle why` prints it.
     pub fn into_cause(self) -> Cause {
         let clause = |sentence: String| {
+            // A name such as `HTTPRoute` keeps its capital.
+            let first_word = sentence.split(' ').next().unwrap_or_default();
+            if first_word.chars().skip(1).any(char::is_uppercase) {
+                return sentence;
+            }
+
             let mut letters = sentence.chars();
             letters
                 .next()

@@ -100,12 +100,15 @@ impl Conditions {
 }
 
 impl Condition {
-    /// Adds the reason, the controller's own words and the next step.
+    /// Adds the controller's own words, or else the meaning of its reason, and the next step.
     pub fn explain(&self, cause: Cause) -> Cause {
         let known = REASONS.iter().find(|[reason, ..]| *reason == self.reason);
         let cause = cause.said(&self.message);
         match known {
-            Some([_, meaning, advice]) => cause.because(*meaning).mend(*advice),
+            Some([_, meaning, advice]) if self.message.is_empty() => {
+                cause.because(*meaning).mend(*advice)
+            }
+            Some([_, _, advice]) => cause.mend(*advice),
             None => cause
                 .because(format!("its controller gives the reason {}", self.reason))
                 .mend("correct what the message names, or read the log of its controller"),

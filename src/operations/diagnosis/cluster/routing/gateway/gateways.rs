@@ -175,8 +175,7 @@ fn without_address(
     let owner = gateway.owner();
     let cause = root.explain(Cause::new(format!("{owner} has no working address")));
     let problem = owner.problem(Code::GatewayNotProgrammed, Severity::Act, cause);
-    let problem = problem.depending_on([service.name.clone()]);
-    Some(problem.early_if(root.is_early))
+    Some(problem.following(&service.name, root))
 }
 
 fn not_programmed(facts: &Facts, gateway: &Gateway) -> Option<Problem> {

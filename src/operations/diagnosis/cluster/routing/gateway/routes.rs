@@ -183,8 +183,7 @@ impl<'a> Attachment<'a> {
 
         let cause = root.explain(self.cause("is not served by"));
         let problem = self.not_attached(root.severity, cause);
-        let problem = problem.depending_on([gateway.name.clone()]);
-        Some(problem.early_if(root.is_early))
+        Some(problem.following(&gateway.name, root))
     }
 
     fn unanswered(&self) -> Option<Problem> {

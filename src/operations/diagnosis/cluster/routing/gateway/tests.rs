@@ -359,6 +359,13 @@ fn certificates_of_listeners_are_judged_once() {
     check(json!({"route": two_hosts, "gateway": refs(json!([{"name": "tls"}, {"name": "b"}])), "b": secret("b.test", -1, 89)}), "");
     says(json!({"secret": secret("a.test", -90, -1)}), "certificate of Gateway front in Secret tls expired");
 
+    // The route follows the problem of its own listener.
+    let mut with_tcp = merged(site()["gateway"].take(), invalid);
+    with_tcp["spec"]["listeners"].as_array_mut().unwrap().push(json!({"name": "tcp", "port": 1883, "hostname": "b.test"}));
+    with_tcp["status"]["listeners"].as_array_mut().unwrap().push(json!({"name": "tcp", "conditions": conditions("Accepted=False:UnsupportedProtocol")}));
+    check(json!({"gateway": with_tcp, "secret": null}), "GatewayListenerNotServed Act Gateway, IngressCertificateInvalid Act Gateway+HTTPRoute");
+    check(json!({"class": null, "secret": null}), "IngressCertificateInvalid Act Gateway, GatewayNotServed Act Gateway+HTTPRoute");
+
     let ungranted = merged(refs(json!([{"name": "key", "namespace": "b"}])), listener("ResolvedRefs=False:RefNotPermitted Programmed=False:Invalid"));
     check(json!({"gateway": ungranted}), "GatewayListenerNotServed Act Gateway+HTTPRoute");
 }
