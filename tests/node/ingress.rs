@@ -59,7 +59,7 @@ fn node_with_ingress() -> (TestNode, u16, u16) {
 
 fn hosts_paths_and_certificates() {
     let (mut node, http, https) = node_with_ingress();
-    ask("http", http, HOST, "/", &[]).must_say("no Ingress has a rule");
+    ask("http", http, HOST, "/", &[]).must_say("no Ingress or route has a rule");
 
     let path = |path: &str, service: &str| {
         format!(

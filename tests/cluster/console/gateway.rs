@@ -72,7 +72,21 @@ pub fn routes_have_problems_and_links() {
     browser.see("HTTPRoute mirrored is closed");
     browser.assert_without_exceptions();
 
+    a_link_for_one_namespace_changes_only_routes(node);
     the_role_view_does_without_routes(node);
+}
+
+fn a_link_for_one_namespace_changes_only_routes(node: &TestNode) {
+    link(node, &["-n=shop", "--admin"]);
+    for (account, resource, expected) in [
+        ("edit", "httproutes", true),
+        ("edit", "gateways", false),
+        ("view", "httproutes", false),
+    ] {
+        let user = format!("--as=system:serviceaccount:kube-system:console-{account}-shop");
+        let answer = node.kubectl(&["-n=shop", "auth", "can-i", "create", resource, &user]);
+        assert_eq!(answer.ok, expected, "{account} {resource}");
+    }
 }
 
 fn the_role_view_does_without_routes(node: &TestNode) {
