@@ -1,8 +1,10 @@
 //! Finds the published ports and routes of live objects, and where HTTP is known to be spoken. No I/O.
 
+use crate::site::gateway_routes::target;
 use coracle_channel::pod_specs::name_of;
 use coracle_diagnosis::cluster::is_ignored;
 use coracle_diagnosis::problem::ObjectName;
+use coracle_ingress_rules::gateway::Kind;
 use coracle_manifests::manifest::ObjectId;
 use coracle_object::json_fields::{Fields, integer, list, text};
 use serde_json::Value;
@@ -20,8 +22,19 @@ pub struct Entrance {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Way {
-    Port { address: SocketAddr, is_http: bool },
-    Route { host: String, path: String },
+    Port {
+        address: SocketAddr,
+        is_http: bool,
+    },
+    Route {
+        host: String,
+        path: String,
+    },
+    /// The widest rule of a route of Gateway API. `owner` is the proxy's name for it.
+    GatewayRoute {
+        namespace: String,
+        owner: String,
+    },
 }
 
 fn is_tcp(port: &Value) -> bool {
@@ -160,10 +173,86 @@ pub fn of_ingress(ingress: &Value) -> Vec<Entrance> {
     routes.into_iter().map(entrance).collect()
 }
 
+/// The shortest path with a backend, which the proxy tries.
+fn widest_path(route: &Value) -> &str {
+    let rules = list(route, "/spec/rules").iter();
+    let forwarding = rules.filter(|rule| !list(rule, "/backendRefs").is_empty());
+    let paths = forwarding.flat_map(|rule| list(rule, "/matches"));
+    let paths = paths.map(|one| one.field(["path", "value"]).as_str().unwrap_or("/"));
+    paths.min_by_key(|path| path.len()).unwrap_or("/")
+}
+
+/// They have the names that an Ingress gives them, so a route must answer where its predecessor has.
+pub fn of_gateway_route(kind: Kind, route: &Value) -> Vec<Entrance> {
+    if is_ignored(route) {
+        return Vec::new();
+    }
+    let path = widest_path(route);
+    let title = if kind == Kind::GrpcRoute {
+        "the gRPC route"
+    } else {
+        "the route"
+    };
+
+    let of_host = |host: &Value| format!("{title} {}{path}", text(host, ""));
+    let of_parent = |parent: &Value| {
+        let gateway = target(route, parent, "Gateway");
+        let listener = parent.field("sectionName").as_str();
+        let listener = listener.map_or_default(|name| format!("listener {name} of "));
+        format!(
+            "{title} {path} at {listener}{} {}/{}",
+            gateway.kind, gateway.namespace, gateway.name
+        )
+    };
+    let names: Vec<String> = match list(route, "/spec/hostnames") {
+        [] => list(route, "/spec/parentRefs")
+            .iter()
+            .map(of_parent)
+            .collect(),
+        hosts => hosts.iter().map(of_host).collect(),
+    };
+
+    let object = name_of(&ObjectId::of(route));
+    let entrance = |name| Entrance {
+        name,
+        object: object.clone(),
+        way: Way::GatewayRoute {
+            namespace: object.namespace.clone(),
+            owner: kind.owner(&object.name),
+        },
+    };
+    names.into_iter().map(entrance).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    #[rustfmt::skip]
+    fn a_route_has_the_entrances_of_the_ingress_that_it_replaces() {
+        let ingress = json!({"spec": {"rules": [{"host": "a.test", "http": {"paths": [{"path": "/api"}]}}]}});
+        let inherited = of_ingress(&ingress).remove(0).name;
+        let rules = json!([
+            {"matches": [{"path": {"value": "/"}}], "filters": [{"type": "RequestRedirect"}]},
+            {"matches": [{"path": {"value": "/api/v2"}}, {"path": {"value": "/api"}}], "backendRefs": [{"name": "api"}]},
+        ]);
+        let parents = json!([{"name": "door", "namespace": "net", "sectionName": "tls"}]);
+
+        for (kind, spec, name, owner) in [
+            (Kind::HttpRoute, json!({"hostnames": ["a.test"], "rules": rules, "parentRefs": parents}), inherited.as_str(), "httproute/web"),
+            (Kind::HttpRoute, json!({"rules": rules, "parentRefs": parents}), "the route /api at listener tls of Gateway net/door", "httproute/web"),
+            (Kind::GrpcRoute, json!({"hostnames": ["a.test"]}), "the gRPC route a.test/", "grpcroute/web"),
+        ] {
+            let mut route = json!({"kind": kind.name(), "metadata": {"namespace": "shop", "name": "web"}, "spec": spec});
+            let found: Vec<_> = of_gateway_route(kind, &route).into_iter().map(|one| (one.name, one.way)).collect();
+            assert_eq!(found, [(name.to_owned(), Way::GatewayRoute { namespace: "shop".into(), owner: owner.into() })]);
+
+            route["metadata"]["annotations"] = json!({"coracle.dev/ignore-health": "true"});
+            assert_eq!(of_gateway_route(kind, &route), []);
+        }
+    }
 
     #[test]
     fn http_is_sent_only_where_it_is_known() {
