@@ -208,27 +208,15 @@ impl Gateways {
 
     /// A route that names the whole Gateway counts as accepted as soon as one of its listeners takes it.
     fn allows(&self, gateway: &Name, listener: &ListenerSpec, kind: Kind, route: &Route) -> bool {
-        let allowed = &listener.allowed_routes;
-        let is_kind = |one: &Reference| one.kind.as_deref() == Some(kind.name());
-        if !allowed.kinds.is_empty() && !allowed.kinds.iter().any(is_kind) {
-            return false;
-        }
-
         let namespace = route.metadata.namespace.as_str();
-        match (
-            allowed.namespaces.from.as_deref(),
-            &allowed.namespaces.selector,
-        ) {
-            (None | Some("Same"), _) => namespace == gateway.namespace,
-            (Some("All"), _) => true,
-            (Some("Selector"), Some(selector)) => {
-                let mut namespaces = self.namespaces.iter();
-                let own = namespaces.find(|one| text(one, "/metadata/name") == namespace);
-                let both = own.zip(LabelSelector::from_json(selector).ok());
-                both.is_some_and(|(own, selector)| selector.matches_object(own))
-            }
-            _ => false,
-        }
+        let matches = |selector: &LabelSelector| {
+            let mut namespaces = self.namespaces.iter();
+            namespaces
+                .any(|one| text(one, "/metadata/name") == namespace && selector.matches_object(one))
+        };
+        listener
+            .allowed_routes
+            .admits(kind, namespace == gateway.namespace, matches)
     }
 }
 

@@ -96,6 +96,13 @@ pub enum Strictness {
 }
 
 impl Policy {
+    pub fn closed() -> Arc<Policy> {
+        Arc::new(Policy {
+            is_closed: true,
+            ..Policy::default()
+        })
+    }
+
     pub fn strictness(&self) -> Strictness {
         if self.is_closed {
             Strictness::Closed

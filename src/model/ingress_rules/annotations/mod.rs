@@ -17,7 +17,7 @@ mod values;
 pub(crate) use access::networks;
 pub use backends::ServiceOptions;
 pub use defaults::protections;
-pub(crate) use gateway_routes::{RouteAnnotations, RouteSettings};
+pub use gateway_routes::{RouteAnnotations, RouteSettings};
 
 use crate::classes::class_of;
 use crate::route::{HttpsRedirect, Listener, PathMatch, Policy, RouteSet};
@@ -208,10 +208,7 @@ pub fn translate(ingress: &Value, class: &Value) -> Translation {
 
 /// For an Ingress whose class nobody serves: closes its paths if it guards them, so that no open route takes them.
 pub fn reserve_guarded_paths(ingress: &Value) -> RouteSet {
-    let closed = Arc::new(Policy {
-        is_closed: true,
-        ..Policy::default()
-    });
+    let closed = Policy::closed();
     let mut set = translate(ingress, &Value::Null).routes;
     set.tls_hosts.clear();
     set.routes.retain(|route| {

@@ -2,8 +2,9 @@
 //!
 //! A field named `unknown` collects what this version does not know, which may be a protection.
 
-use super::GROUP;
+use super::{GROUP, Kind};
 use coracle_object::json_fields::text;
+use coracle_object::selector::LabelSelector;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -119,6 +120,10 @@ impl Reference {
         self.is(GROUP, "Gateway")
     }
 
+    pub fn is_route(&self, kind: Kind) -> bool {
+        self.kind.is_some() && self.is(GROUP, kind.name())
+    }
+
     fn is(&self, group: &str, kind: &str) -> bool {
         self.group.as_deref().is_none_or(|own| own == group)
             && self.kind.as_deref().is_none_or(|own| own == kind)
@@ -214,6 +219,25 @@ pub struct ListenerTls {
 pub struct AllowedRoutes {
     pub namespaces: AllowedNamespaces,
     pub kinds: Vec<Reference>,
+}
+
+impl AllowedRoutes {
+    /// `is_own`: the route is in the Gateway's namespace. `matches` applies a selector to the route's namespace.
+    pub fn admits(
+        &self,
+        kind: Kind,
+        is_own: bool,
+        matches: impl Fn(&LabelSelector) -> bool,
+    ) -> bool {
+        let selector = || LabelSelector::from_json(self.namespaces.selector.as_ref()?).ok();
+        (self.kinds.is_empty() || self.kinds.iter().any(|own| own.is_route(kind)))
+            && match self.namespaces.from.as_deref() {
+                None | Some("Same") => is_own,
+                Some("All") => true,
+                Some("Selector") => selector().is_some_and(|selector| matches(&selector)),
+                Some(_) => false,
+            }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]

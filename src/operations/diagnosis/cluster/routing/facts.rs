@@ -183,7 +183,7 @@ impl Facts<'_> {
     async fn read_gateway_api(&mut self, source: &mut Source<'_>) {
         let mut classes = self.classes.iter().flatten();
         if let Some(class) = classes.find(|class| text(class, "/metadata/name") == CLASS) {
-            self.gateway_api.ingress_defaults = Defaults::default().with(class);
+            self.gateway_api.ingress_defaults = Defaults::of_ingress_class(class);
         }
 
         for (what, error) in self.gateway_api.read(source.client, source.namespace).await {

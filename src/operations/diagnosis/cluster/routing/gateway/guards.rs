@@ -1,48 +1,64 @@
 //! Finds the password and the sign-in that apply to a route.
 
-use coracle_ingress_rules::annotations::translate;
+use coracle_ingress_rules::annotations::RouteAnnotations;
+use coracle_ingress_rules::gateway::objects::{Labels, Metadata};
 use coracle_ingress_rules::route::Policy;
 use coracle_object::json_fields::{list, map, text};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use std::sync::Arc;
 
-const AUTH_PREFIX: &str = "nginx.ingress.kubernetes.io/auth-";
-const AUTH_SECRET: &str = "nginx.ingress.kubernetes.io/auth-secret";
-
-/// The annotations by which a Gateway or a class guards its routes.
+/// The annotations by which classes and a Gateway guard its routes.
 #[derive(Clone, Default)]
 pub struct Defaults {
-    annotations: Map<String, Value>,
-    /// That of the Gateway, if it names the password Secret.
-    namespace: Option<String>,
+    ingress_class: Labels,
+    class: Labels,
+    gateway: Metadata,
 }
 
 impl Defaults {
-    /// Adds those of an object that is nearer to the route.
-    pub fn with(mut self, object: &Value) -> Defaults {
-        let own = map(object, "/metadata/annotations");
-        let guards = own.iter().filter(|(key, _)| key.starts_with(AUTH_PREFIX));
-        (self.annotations).extend(guards.map(|(key, value)| (key.clone(), value.clone())));
-
-        let namespace = text(object, "/metadata/namespace");
-        if own.contains_key(AUTH_SECRET) && !namespace.is_empty() {
-            self.namespace = Some(namespace.to_owned());
+    pub fn of_ingress_class(class: &Value) -> Defaults {
+        Defaults {
+            ingress_class: metadata(class).annotations,
+            ..Defaults::default()
         }
-        self
     }
 
-    /// Reads the route's guards as those of an Ingress with the same hosts.
-    pub fn policy(&self, route: &Value) -> Arc<Policy> {
-        let own = map(route, "/metadata/annotations");
-        let namespace = match &self.namespace {
-            Some(namespace) if !own.contains_key(AUTH_SECRET) => namespace,
-            _ => text(route, "/metadata/namespace"),
-        };
-        let hosts = list(route, "/spec/hostnames").iter();
-        let rules: Vec<Value> = hosts.map(|host| json!({"host": host})).collect();
+    pub fn with_class(&self, class: &Value) -> Defaults {
+        Defaults {
+            class: metadata(class).annotations,
+            ..self.clone()
+        }
+    }
 
-        let ingress = json!({"metadata": {"namespace": namespace, "annotations": own}, "spec": {"rules": rules}});
-        let class = json!({"metadata": {"annotations": self.annotations}});
-        translate(&ingress, &class).policy
+    pub fn with_gateway(&self, gateway: &Value) -> Defaults {
+        Defaults {
+            gateway: metadata(gateway),
+            ..self.clone()
+        }
+    }
+
+    pub fn policy(&self, route: &Value) -> Arc<Policy> {
+        let hosts = list(route, "/spec/hostnames").iter();
+        let hosts: Vec<Box<str>> = hosts.map(|host| text(host, "").into()).collect();
+        let annotations = RouteAnnotations {
+            route: &metadata(route),
+            gateway: &self.gateway,
+            class: &self.class,
+            ingress_class: &self.ingress_class,
+            hosts: &hosts,
+            has_tls: false,
+        };
+        Arc::new(annotations.translate().policy)
+    }
+}
+
+fn metadata(object: &Value) -> Metadata {
+    let annotations = map(object, "/metadata/annotations").iter();
+    Metadata {
+        namespace: text(object, "/metadata/namespace").to_owned(),
+        annotations: annotations
+            .map(|(key, value)| (key.clone(), text(value, "").to_owned()))
+            .collect(),
+        ..Metadata::default()
     }
 }

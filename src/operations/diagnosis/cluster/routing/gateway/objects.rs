@@ -159,7 +159,7 @@ impl Class {
         Class {
             name: name_of(Kind::GatewayClass.name(), class),
             controller: text(class, "/spec/controllerName").to_owned(),
-            defaults: api.ingress_defaults.clone().with(class),
+            defaults: api.ingress_defaults.with_class(class),
             conditions: Conditions::of(class.field("status")),
             is_ignored: is_ignored(class),
             edited: last_edit(class),
@@ -189,7 +189,7 @@ impl Gateway {
             is_ours: controller.map_or(class == CLASS, |controller| controller == CONTROLLER),
             listeners: listeners(gateway),
             conditions: Conditions::of(gateway.field("status")),
-            defaults: defaults.clone().with(gateway),
+            defaults: defaults.with_gateway(gateway),
             has_issuer: has_issuer(gateway),
             is_ignored: is_ignored(gateway),
             generation: integer(gateway, "/metadata/generation"),
