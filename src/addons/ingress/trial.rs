@@ -119,8 +119,8 @@ impl Trial<'_> {
             && next.entry.route.backend == route.backend
             && next.entry.route.forwards()
             && next
-                .guard
-                .is_none_or(|guard| guard.route.policy.guards == route.policy.guards);
+                .guards()
+                .all(|guard| guard.route.policy.guards == route.policy.guards);
         if !stays {
             return None;
         }

@@ -15,6 +15,16 @@ kind: Gateway
 metadata: {name: front}
 spec: {gatewayClassName: coracle, listeners: [{name: http, protocol: HTTP, port: 80}]}
 ";
+const CLASHING_DEFINITION: &str = r"
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: otherpolicies.gateway.networking.k8s.io, annotations: {api-approved.kubernetes.io: unapproved}}
+spec:
+  group: gateway.networking.k8s.io
+  scope: Namespaced
+  names: {kind: Gateway, plural: otherpolicies}
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
+";
 const ROUTES: usize = 1000;
 
 fn route(name: &str, hosts: &str) -> String {
@@ -63,13 +73,23 @@ pub fn address_changes_and_failover() {
     let (_, client) = await_answer(&lab, "the Gateway's address", || from_outside(front));
     assert_eq!(from_outside(SocketAddr::from((lab.address(0), 80))), None);
 
+    // Neither a definition that is never served nor the loss of the class may hold anything up.
+    node.apply(CLASHING_DEFINITION);
+    node.kubectl(&["delete", "--wait=false", "gatewayclass/coracle"])
+        .must();
+    node.apply(&route("r1", "r1.test"));
+    let attached = "{.status.listeners[0].attachedRoutes}";
+    node.wait_for("default", "gateway/front", attached, "2");
+    await_answer(&lab, "the Gateway with its new class", || {
+        from_outside(front)
+    });
+
     std::thread::scope(|scope| {
         let changes = scope.spawn(|| {
             let others =
                 (1..ROUTES).map(|number| route(&format!("r{number}"), &format!("r{number}.test")));
             node.apply(&others.collect::<String>());
             node.apply(&route("web", "web, web.test"));
-            let attached = "{.status.listeners[0].attachedRoutes}";
             node.wait_for("default", "gateway/front", attached, &ROUTES.to_string());
             let generation = "{.status.parents[0].conditions[0].observedGeneration}";
             node.wait_for("default", "httproute/web", generation, "2");

@@ -4,6 +4,8 @@ use coracle_client::Client;
 use coracle_client::back_off::BackOff;
 use coracle_client::informer::{Event, Scope, informer_at};
 use coracle_ingress_rules::gateway::{CLASS, CONTROLLER, GROUP, Kind, TARGET_FIELDS};
+use coracle_object::conditions::has_condition;
+use coracle_object::json_fields::text;
 use futures::future::ready;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
@@ -13,6 +15,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::sync::Notify;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
@@ -55,6 +58,15 @@ pub async fn wait(client: &Client, when_absent: impl Fn()) {
 #[derive(Deserialize)]
 struct Definition {
     spec: Spec,
+    #[serde(default)]
+    status: Value,
+}
+
+impl Definition {
+    /// Until then it has no objects, and their list is not found.
+    fn is_established(&self) -> bool {
+        has_condition(&json!({"status": self.status}), "Established")
+    }
 }
 
 #[derive(Deserialize)]
@@ -122,7 +134,7 @@ pub struct Collection {
 
 impl Collection {
     /// `None`: it serves nothing that matters here.
-    fn of(name: &str, Definition { spec }: Definition) -> Option<Collection> {
+    fn of(name: &str, Definition { spec, .. }: Definition) -> Option<Collection> {
         let kind = own_kind(name);
         // The stored version needs no conversion, whose webhook may have gone with its controller.
         let served = spec.versions.iter().filter(|version| version.served);
@@ -139,39 +151,67 @@ impl Collection {
 /// An event of a definition's objects. `None`: they need no watch.
 pub type Update = Option<(Arc<Collection>, Event<Value>)>;
 
-/// Reads the definition, and then follows its objects.
+/// Waits until the definition is established, and then follows its objects.
 pub fn watch_objects(client: &Client, name: String) -> BoxStream<'static, Update> {
     let client = client.clone();
+    let mut versions = informer_at(&client, DEFINITIONS.to_owned(), Scope::named(&name))
+        .filter_map(|event| {
+            ready(match event {
+                Event::Restarted(mut all) => all.pop(),
+                Event::Applied(definition) => Some(definition),
+                Event::Deleted(_) => None,
+            })
+        });
+
     let opening = async move {
-        let mut versions = informer_at(&client, DEFINITIONS.to_owned(), Scope::named(&name));
-        let definition = match versions.next().await {
-            Some(Event::Restarted(mut all)) => all.pop(),
-            _ => None,
+        let first = versions.next().await.filter(Definition::is_established);
+        let meanwhile = stream::iter(first.is_none().then_some(None));
+        let established = async move {
+            let mut all = stream::iter(first)
+                .chain(versions)
+                .filter(|own| ready(own.is_established()));
+            let collection = all.next().await.and_then(|own| Collection::of(&name, own));
+            match collection {
+                Some(collection) => follow(client, Arc::new(collection)),
+                None => stream::once(ready(None)).boxed(),
+            }
         };
-        // It was deleted, and its stream will be dropped. Until then its objects are unknown.
-        let Some(definition) = definition else {
-            return stream::pending().boxed();
-        };
-        let Some(collection) = Collection::of(&name, definition).map(Arc::new) else {
-            return stream::once(ready(None)).boxed();
-        };
-
-        let path = format!("{}/{}", collection.prefix, collection.plural);
-        let is_class = collection.kind == Some(Kind::GatewayClass);
-        let creating = is_class.then(|| create_class(client.clone(), path.clone()).into_stream());
-        let creating = stream::iter(creating)
-            .flatten()
-            .filter_map(|()| ready(None));
-
-        let events = informer_at(&client, path, Scope::default());
-        let updates = events.map(move |event| Some((collection.clone(), event)));
-        stream::select(updates, creating).boxed()
+        meanwhile.chain(established.flatten_stream())
     };
     opening.flatten_stream().boxed()
 }
 
+/// Also creates our class whenever it is missing.
+fn follow(client: Client, collection: Arc<Collection>) -> BoxStream<'static, Update> {
+    let path = format!("{}/{}", collection.prefix, collection.plural);
+    let events = informer_at::<Value>(&client, path.clone(), Scope::default());
+
+    let is_missing = Arc::new(Notify::new());
+    let notice = is_missing.clone();
+    let updates = events.map(move |event| {
+        let is_ours = |class: &Value| text(class, "/metadata/name") == CLASS;
+        let lacks_ours = match &event {
+            Event::Restarted(all) => !all.iter().any(is_ours),
+            Event::Applied(_) => false,
+            Event::Deleted(class) => is_ours(class),
+        };
+        if lacks_ours && collection.kind == Some(Kind::GatewayClass) {
+            notice.notify_one();
+        }
+        Some((collection.clone(), event))
+    });
+
+    let creating = async move {
+        loop {
+            is_missing.notified().await;
+            create_class(&client, &path).await;
+        }
+    };
+    stream::select(updates, creating.into_stream()).boxed()
+}
+
 /// An existing one stays unchanged, because users may have edited it.
-async fn create_class(client: Client, collection: String) {
+async fn create_class(client: &Client, collection: &str) {
     let class = json!({
         "apiVersion": collection.trim_start_matches("/apis/").rsplit_once('/').map(|(version, _)| version),
         "kind": Kind::GatewayClass.name(),
@@ -181,7 +221,7 @@ async fn create_class(client: Client, collection: String) {
     let mut back_off = BackOff::default();
     loop {
         let content = Some(("application/json", &class));
-        match client.send_value(Method::POST, &collection, content).await {
+        match client.send_value(Method::POST, collection, content).await {
             Err(error) if error.code() != Some(409) => {
                 tracing::debug!("cannot create GatewayClass {CLASS} yet: {error}");
                 tokio::time::sleep(back_off.next_pause()).await;

@@ -12,7 +12,7 @@ pub use sign_in::remove_headers;
 use crate::error_response::error_response;
 use crate::forward::Forwarder;
 use crate::redirect::redirect;
-use crate::routes::Routes;
+use crate::routes::{Match, Routes};
 use crate::variables::Variables;
 use axum::body::Body;
 use coracle_ingress_rules::guards::Guards;
@@ -104,7 +104,32 @@ impl Guard {
     }
 
     /// Also replaces the credentials in `headers` with the identity that the sign-in service reports.
-    pub async fn check(
+    pub async fn check_all(
+        &self,
+        routes: &Routes,
+        found: &Match<'_>,
+        variables: &Variables<'_>,
+        headers: &mut HeaderMap,
+    ) -> Result<Admission, Denial> {
+        let credentials = headers.get(header::AUTHORIZATION).cloned();
+        let mut admission = Admission::default();
+        for guard in found.guards() {
+            // The first check has removed the password, and the second may need it too.
+            if let Some(credentials) = credentials
+                .clone()
+                .filter(|_| guard.route.policy.guards.password.is_some())
+            {
+                headers.entry(header::AUTHORIZATION).or_insert(credentials);
+            }
+
+            let own = self.check(routes, &guard.route, variables, headers).await?;
+            admission.cookies.extend(own.cookies);
+            admission.is_for_errors_too |= own.is_for_errors_too;
+        }
+        Ok(admission)
+    }
+
+    async fn check(
         &self,
         routes: &Routes,
         route: &Arc<Route>,

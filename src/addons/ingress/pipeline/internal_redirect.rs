@@ -4,7 +4,7 @@ use super::{prepare, refuse};
 use crate::client::Client;
 use crate::error_response::error_response;
 use crate::forward::Forwarder;
-use crate::routes::{Match, Site};
+use crate::routes::{Entry, Match, Site};
 use crate::variables::Variables;
 use axum::body::Body;
 use coracle_ingress_rules::path::normalize;
@@ -117,10 +117,11 @@ impl Original<'_> {
     /// The request has lost its credentials and may carry an identity, so it cannot pass other guards or leave its owner.
     fn may_use(&self, target: &Match) -> bool {
         let route = &target.entry.route;
-        let passed = self.found.guard.map(|guard| &guard.route.policy.guards);
-        target
-            .guard
-            .is_none_or(|guard| Some(&guard.route.policy.guards) == passed)
+        let is_passed = |guard: &Entry| {
+            let mut passed = self.found.guards();
+            passed.any(|own| own.route.policy.guards == guard.route.policy.guards)
+        };
+        target.guards().all(is_passed)
             && route.namespace == self.found.entry.route.namespace
             && route.rule.is_none()
             && route.policy.redirect.is_none()

@@ -157,8 +157,8 @@ impl Pipeline {
 
             // Another spelling of a guarded path must not avoid the limit on guessing its password.
             let limited = found
-                .guard
-                .filter(|guard| guard.route.policy.limits.is_some())
+                .guards()
+                .find(|guard| guard.route.policy.limits.is_some())
                 .unwrap_or(found.entry);
             let permit = match self.limiter.admit(&limited.route, client.address) {
                 Ok(permit) => permit,
@@ -177,11 +177,11 @@ impl Pipeline {
                 if let Err(denial) = admit_challenge(&variables, request.headers_mut()) {
                     break 'answer denial.response();
                 }
-            } else if let Some(guarded) = found.guard {
+            } else if found.guard.is_some() {
                 // Boxed, so that the future of an open route's request stays small.
-                match Box::pin(self.guard.check(
+                match Box::pin(self.guard.check_all(
                     &routes,
-                    &guarded.route,
+                    &found,
                     &variables,
                     request.headers_mut(),
                 ))
@@ -257,8 +257,8 @@ impl Pipeline {
             return Some(redirect(target.status, variables.expand(&target.location)));
         }
 
-        let needs_https = found.entry.redirects_to_https
-            || found.guard.is_some_and(|guard| guard.redirects_to_https);
+        let needs_https =
+            found.entry.redirects_to_https || found.guards().any(|guard| guard.redirects_to_https);
         // The route of an ACME solver must work before the host has a certificate.
         let is_solver = || {
             variables

@@ -20,5 +20,5 @@ pub fn is_challenge<B>(request: &Request<B>, found: &Match) -> bool {
         && matches!(*request.method(), Method::GET | Method::HEAD)
         && !request.headers().contains_key(header::UPGRADE)
         // A route lifts only its own guards.
-        && found.guard.is_none_or(|guard| std::ptr::eq(guard, found.entry))
+        && found.guards().all(|guard| std::ptr::eq(guard, found.entry))
 }

@@ -165,10 +165,7 @@ fn is_refused(route: &Route, services: &ServiceSettings) -> bool {
 fn close_if_refused(route: &Arc<Route>, services: &ServiceSettings) -> Arc<Route> {
     let mut route = route.clone();
     if is_refused(&route, services) {
-        Arc::make_mut(&mut route).policy = Arc::new(Policy {
-            is_closed: true,
-            ..Policy::default()
-        });
+        Arc::make_mut(&mut route).policy = Policy::closed();
     }
     route
 }

@@ -32,15 +32,22 @@ pub struct Match<'a> {
     pub entry: &'a Entry,
     /// The entry whose guards apply.
     pub guard: Option<&'a Entry>,
+    /// If an Ingress and a Gateway's route have different guards, a request must pass both.
+    pub second_guard: Option<&'a Entry>,
     pub host_has_guards: bool,
 }
 
-impl Match<'_> {
-    /// For a trial, which passes no guards.
-    pub fn of(entry: &Entry) -> Match<'_> {
+impl<'a> Match<'a> {
+    pub fn guards(&self) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        self.guard.into_iter().chain(self.second_guard)
+    }
+
+    /// Without any guards, as for a trial.
+    pub fn of(entry: &'a Entry) -> Match<'a> {
         Match {
             entry,
             guard: None,
+            second_guard: None,
             host_has_guards: false,
         }
     }

@@ -11,6 +11,7 @@ use super::{Entry, Host, Match, Refusal};
 use coracle_ingress_rules::gateway::rule::RequestHead;
 use coracle_ingress_rules::path::{may_traverse, other_readings};
 use coracle_ingress_rules::route::{Listener, PathMatch, Route};
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -87,9 +88,8 @@ impl<'a> Site<'a> {
 
         let host_has_guards = self.hosts().any(|host| host.has_guards);
         let mut found = Match {
-            entry,
-            guard: None,
             host_has_guards,
+            ..Match::of(entry)
         };
         found.add_guards_of(entry)?;
         if (host_has_guards || !entry.route.path.is_empty()) && may_traverse(path) {
@@ -99,12 +99,10 @@ impl<'a> Site<'a> {
             return Ok(found);
         }
 
-        // An open Ingress exempts a request only from wider routes, as it does from wider Ingresses.
-        let is_route = entry.route.rule.is_some();
         let routes = Rules {
             hosts: routes.hosts,
             counts: |route: &Entry| {
-                (is_route || !entry.route.policy.restricts_access() && route.rank() >= entry.rank())
+                (entry.route.rule.is_some() || restricts_ingress(route, entry))
                     && route.meets_conditions(request)
             },
         };
@@ -139,6 +137,21 @@ impl<'a> Site<'a> {
         self.closed_namespaces.contains(namespace)
             || self.hosts().any(|host| host.closed_for.contains(namespace))
     }
+}
+
+/// Whether a Gateway's route has a say in a request that an Ingress takes, which may be for the same application.
+///
+/// The Ingress exempts it from wider routes. A guarded one also goes on serving beside its closed successor.
+fn restricts_ingress(route: &Entry, ingress: &Entry) -> bool {
+    let is_replaced = route.route.policy.is_closed && ingress.route.policy.restricts_access();
+    route
+        .namespaces()
+        .any(|own| *own == *ingress.route.namespace)
+        && match route.rank().cmp(&ingress.rank()) {
+            Ordering::Less => false,
+            Ordering::Equal => !is_replaced,
+            Ordering::Greater => true,
+        }
 }
 
 impl<'a, F: Fn(&Entry) -> bool> Rules<'_, 'a, F> {
@@ -195,12 +208,23 @@ impl<'a> Match<'a> {
         if policy.is_closed {
             return Err(Refusal::Closed);
         }
-        if policy.guards.is_empty() {
+        let is_same = |guard: &Entry| {
+            Arc::ptr_eq(&guard.route.policy, policy) || guard.route.policy.guards == policy.guards
+        };
+        if policy.guards.is_empty() || self.guards().any(is_same) {
             return Ok(());
         }
 
-        let first = &self.guard.get_or_insert(entry).route.policy;
-        let is_same = Arc::ptr_eq(first, policy) || first.guards == policy.guards;
-        is_same.then_some(()).ok_or(Refusal::Ambiguous)
+        let is_of_same_kind =
+            |guard: &Entry| guard.route.rule.is_some() == entry.route.rule.is_some();
+        if self.guards().any(is_of_same_kind) {
+            return Err(Refusal::Ambiguous);
+        }
+        if self.guard.is_none() {
+            self.guard = Some(entry);
+        } else {
+            self.second_guard = Some(entry);
+        }
+        Ok(())
     }
 }

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 
 const PASSWORD: &str = "auth-type=basic auth-secret=users";
 /// `me:word`
-const CREDENTIALS: &str = "authorization: Basic bWU6d29yZA==\r\n";
+pub const CREDENTIALS: &str = "authorization: Basic bWU6d29yZA==\r\n";
 const SIGN_IN: &str = "auth-url=http://web.n.svc/auth";
 
 /// `annotations` are separated by spaces.
@@ -30,7 +30,7 @@ pub fn publish(server: &Ingress, objects: &[Value]) {
     publish_routes(server, table(objects));
 }
 
-fn publish_routes(server: &Ingress, mut routes: Routes) {
+pub fn publish_routes(server: &Ingress, mut routes: Routes) {
     let secret = PasswordSecret {
         namespace: "n".into(),
         name: "users".into(),

@@ -5,7 +5,9 @@ use super::objects::{
     BackendTlsPolicy, Gateway, GatewayClass, Labels, Name, Object, ReferenceGrant, Route,
 };
 use super::{Kind, grants};
+use crate::annotations::ServiceOptions;
 use coracle_object::json_fields::{Fields, integer, list, text};
+use coracle_object::names::{check_label, check_subdomain};
 use serde::Deserialize;
 use serde_json::Value;
 use std::cell::RefCell;
@@ -67,6 +69,8 @@ pub struct Service {
     pub(super) ports: Vec<ServicePort>,
     /// It need not list its ports.
     pub(super) is_external_name: bool,
+    /// Why the routes to it are closed, as its Ingresses are.
+    pub(super) refusal: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -87,6 +91,7 @@ impl Service {
         };
         Service {
             ports: ports.map(port).collect(),
+            refusal: ServiceOptions::of(service).refusal,
             is_external_name: service.field(["spec", "type"]) == "ExternalName",
         }
     }
@@ -204,12 +209,19 @@ impl<'a> Index<'a> {
     }
 
     pub fn secret(&self, name: &Name) -> Option<&'a Value> {
+        let name = possible(name)?;
         self.sources.borrow_mut().secrets.insert(name.clone());
         self.cluster.secrets.get(name).map(Arc::as_ref)
     }
 
     pub fn config_map(&self, name: &Name) -> Option<&'a Value> {
+        let name = possible(name)?;
         self.sources.borrow_mut().config_maps.insert(name.clone());
         self.cluster.config_maps.get(name).map(Arc::as_ref)
     }
+}
+
+/// The definitions allow any text as a name. No object has such a one, and the API would refuse to watch for it.
+fn possible(name: &Name) -> Option<&Name> {
+    (check_label(&name.namespace).is_ok() && check_subdomain(&name.name).is_ok()).then_some(name)
 }

@@ -31,6 +31,35 @@ pub fn refuse_parameters(reference: Option<&Reference>) -> Option<Fault> {
     )))
 }
 
+/// The status of a Gateway that has a Service of ours, while its class does not exist. No other controller takes it.
+pub fn without_class(index: &Index, gateway: &Gateway) -> Option<Status> {
+    let name = &gateway.spec.gateway_class_name;
+    let assignments = &index.cluster.network.assignments;
+    if !assignments.contains_key(&service_name(&gateway.metadata.name()))
+        || index
+            .classes
+            .iter()
+            .any(|class| class.metadata.name == *name)
+    {
+        return None;
+    }
+
+    let fault = Reason::Pending.because(format!(
+        "GatewayClass {name} does not exist; correct gatewayClassName"
+    ));
+    Some(Status {
+        generation: gateway.metadata.generation,
+        report: Report::Gateway {
+            addresses: Vec::new(),
+            conditions: vec![
+                Condition::accepted(Some(&fault)),
+                Condition::programmed(Some(&fault)),
+            ],
+            listeners: Vec::new(),
+        },
+    })
+}
+
 impl<'a> OwnGateway<'a> {
     /// `older` are the Gateways that win a conflict.
     pub fn new(
@@ -63,14 +92,18 @@ impl<'a> OwnGateway<'a> {
 
     fn yield_to(&mut self, older: &[OwnGateway]) {
         for listener in &mut self.listeners {
-            let overlaps = |other: &&OwnGateway| {
-                other.is_served() && other.listeners.iter().any(|own| own.overlaps(listener))
+            let conflicts = |other: &&OwnGateway| {
+                other.is_served()
+                    && other
+                        .listeners
+                        .iter()
+                        .any(|own| own.conflicts_with(listener))
             };
-            if let Some(rival) = older.iter().find(overlaps) {
+            if let Some(rival) = older.iter().find(conflicts) {
                 listener.port = None;
                 listener.refusal = Some(Reason::HostnameConflict.because(format!(
-                    "Gateway {} has the same hosts on this port of the nodes; give the load balancer a pool, so that \
-                     each Gateway gets an address of its own",
+                    "Gateway {} has the same hostname on this port of the nodes; give the listeners different \
+                     hostnames, or give the load balancer a pool, so that each Gateway gets an address of its own",
                     rival.object.metadata.name()
                 )));
             }

@@ -1,12 +1,12 @@
 //! Judges a Gateway's listeners: their protocols, conflicts and certificates, and the routes that they admit.
 
+use super::Kind;
 use super::addresses::port_of;
 use super::cluster::Index;
 use super::objects::{Gateway, ListenerSpec, Reference};
 use super::routes::refuse_unknown;
 use super::rule::GatewayPort;
 use super::status::{Fault, Reason};
-use super::{GROUP, Kind, hostname};
 use crate::tls_secret::{self, Leaf};
 use coracle_object::selector::LabelSelector;
 use rustls::sign::CertifiedKey;
@@ -77,12 +77,10 @@ impl<'a> Listener<'a> {
             self.kinds = Kind::ROUTES.to_vec();
         }
         for reference in listed {
-            let is_ours = reference
-                .group
-                .as_deref()
-                .is_none_or(|group| group == GROUP);
-            let is_named = |kind: &Kind| is_ours && reference.kind.as_deref() == Some(kind.name());
-            if let Some(kind) = Kind::ROUTES.into_iter().find(is_named) {
+            if let Some(kind) = Kind::ROUTES
+                .into_iter()
+                .find(|kind| reference.is_route(*kind))
+            {
                 self.kinds.push(kind);
             } else {
                 self.unresolved = Some(Reason::InvalidRouteKinds.because(format!(
@@ -114,13 +112,13 @@ impl<'a> Listener<'a> {
         self.refusal.as_ref().or(unresolved)
     }
 
-    /// Whether both are on the same port of the ingress, and have a host in common.
-    pub fn overlaps(&self, other: &Listener) -> bool {
+    /// Whether both have the same hostname on the same port of the ingress.
+    pub fn conflicts_with(&self, other: &Listener) -> bool {
         self.port
             .as_ref()
             .is_some_and(|port| port.service.is_none())
             && self.port == other.port
-            && hostname::intersection(&self.spec.hostname, &other.spec.hostname).is_some()
+            && self.spec.hostname == other.spec.hostname
     }
 
     pub fn is_named_by(&self, parent: &Reference) -> bool {
@@ -132,18 +130,10 @@ impl<'a> Listener<'a> {
     }
 
     pub fn admits(&self, index: &Index, gateway: &Gateway, kind: Kind, namespace: &str) -> bool {
-        let allowed = &self.spec.allowed_routes.namespaces;
-        let is_selected = || {
-            let selector = LabelSelector::from_json(allowed.selector.as_ref()?).ok()?;
-            Some(selector.matches(index.cluster.namespaces.get(namespace)?))
-        };
-        self.kinds.contains(&kind)
-            && match allowed.from.as_deref() {
-                None | Some("Same") => namespace == gateway.metadata.namespace,
-                Some("All") => true,
-                Some("Selector") => is_selected() == Some(true),
-                Some(_) => false,
-            }
+        let labels = index.cluster.namespaces.get(namespace);
+        let matches = |selector: &LabelSelector| labels.is_some_and(|own| selector.matches(own));
+        let is_own = namespace == gateway.metadata.namespace;
+        self.kinds.contains(&kind) && self.spec.allowed_routes.admits(kind, is_own, matches)
     }
 }
 

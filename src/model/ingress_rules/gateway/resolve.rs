@@ -2,7 +2,7 @@
 
 use super::addresses::WantedService;
 use super::cluster::{Cluster, Index, Sources};
-use super::gateways::{OwnGateway, refuse_parameters};
+use super::gateways::{OwnGateway, refuse_parameters, without_class};
 use super::listeners::Certificate;
 use super::objects::{Name, Reference, Route};
 use super::routes::{Attachment, Candidate, Context, Translation};
@@ -67,6 +67,10 @@ pub fn resolve(cluster: &Cluster) -> Resolution {
     for gateway in &index.gateways {
         if let Some(class) = classes.get(&gateway.spec.gateway_class_name) {
             gateways.push(OwnGateway::new(&index, gateway, class, &gateways));
+        } else if let Some(status) = without_class(&index, gateway) {
+            let name = gateway.metadata.name();
+            resolution.services.insert(name.clone(), None);
+            resolution.statuses.insert((Kind::Gateway, name), status);
         }
     }
 
@@ -161,21 +165,18 @@ impl<'a> Resolver<'a> {
             let gateway = self.gateways.get_mut(position)?;
             let listener = gateway.listeners.get_mut(attachment.position)?;
             listener.attached_routes += usize::from(translation.refusal.is_none());
-            if let Some(port) = listener
-                .port
-                .as_ref()
-                .filter(|_| listener.obstacle().is_none())
-            {
-                let all = self
-                    .candidates
-                    .entry((position, attachment.position))
-                    .or_default();
-                all.extend(
-                    attachment
-                        .hosts
-                        .iter()
-                        .flat_map(|host| translation.candidates(port, host)),
-                );
+            let Some(port) = &listener.port else {
+                continue;
+            };
+            let all = self
+                .candidates
+                .entry((position, attachment.position))
+                .or_default();
+            for host in &attachment.hosts {
+                all.extend(match listener.obstacle() {
+                    None => translation.candidates(port, host),
+                    Some(_) => translation.reservations(port, host),
+                });
             }
         }
 

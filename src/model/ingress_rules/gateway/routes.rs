@@ -160,10 +160,7 @@ impl<'a> Translation<'a> {
         translation.add_matchers();
 
         if translation.refusal.is_some() {
-            translation.policy = Arc::new(Policy {
-                is_closed: true,
-                ..Policy::default()
-            });
+            translation.policy = Policy::closed();
             for rule in &mut translation.rules {
                 rule.destinations = vec![Destination::none(
                     &route.metadata.namespace,
@@ -246,6 +243,16 @@ impl<'a> Translation<'a> {
                 matchers: Vec::new(),
                 destinations,
             });
+        }
+
+        let refused = self.services.iter().find_map(|name| {
+            let why = context.index.cluster.services.get(name)?.refusal.as_ref()?;
+            Some(format!(
+                "Service {name}: {why}; move that protection to the route's annotations"
+            ))
+        });
+        if let Some(why) = refused {
+            self.close(why);
         }
 
         let namespaces = self
@@ -345,6 +352,20 @@ impl<'a> Translation<'a> {
         if let Some(error) = fault {
             self.close(error.to_string());
         }
+    }
+
+    /// For a listener that cannot serve: closes the matches of a guarded route, so that no open Ingress takes them.
+    pub fn reservations(&self, port: &GatewayPort, host: &str) -> Vec<Candidate> {
+        if port.service.is_some() || !self.policy.restricts_access() {
+            return Vec::new();
+        }
+
+        let closed = Policy::closed();
+        let mut candidates = self.candidates(port, host);
+        for route in candidates.iter_mut().flat_map(|own| &mut own.routes) {
+            Arc::make_mut(route).policy = closed.clone();
+        }
+        candidates
     }
 
     /// In the order of the rules, which decides a tie.

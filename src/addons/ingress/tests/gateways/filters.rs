@@ -1,7 +1,7 @@
-//! Filters, weights and timeouts, through real sockets.
+//! Filters, weights, timeouts and guards, through real sockets.
 
 use super::{GATEWAY, cluster, routes};
-use crate::tests::guards::{assert_has, exchange};
+use crate::tests::guards::{CREDENTIALS, assert_has, exchange, publish_routes, site};
 use crate::tests::{Ingress, endpoint, serve, service};
 use coracle_ingress_rules::gateway::Cluster;
 use coracle_network::catalog::{ServiceEndpoints, View};
@@ -102,4 +102,39 @@ async fn an_external_name_does_not_replace_a_grant() {
         &exchange(&server, "GET /a", "").await,
         "502 Bad|ReferenceGrant",
     );
+}
+
+#[tokio::test]
+async fn a_request_passes_the_guards_of_both_an_ingress_and_a_route() {
+    let server = serve(
+        &Value::Null,
+        View::new([service("web", &[endpoint().await])]),
+        &[],
+    )
+    .await;
+    let ingress = [site("/", "web", "auth-type=basic auth-secret=users")];
+    let password = "NGINX/auth-type: basic, NGINX/auth-secret: users, NGINX/auth-realm: other";
+    for (guards, credentials, expected) in [
+        (
+            "NGINX/allowlist-source-range: 127.0.0.1",
+            CREDENTIALS,
+            "200 OK|!authorization",
+        ),
+        ("NGINX/allowlist-source-range: 127.0.0.1", "", "401 Un"),
+        (
+            "NGINX/allowlist-source-range: 192.0.2.1",
+            CREDENTIALS,
+            "403 Forbidden",
+        ),
+        (password, CREDENTIALS, "200 OK|!authorization"),
+    ] {
+        let route = format!(
+            "HTTPRoute n/site hostnames: [shop.example.com], rules: [{{to: web}}] @ {guards}"
+        );
+        publish_routes(
+            &server,
+            routes(&cluster(&format!("{GATEWAY}\n{route}")), &ingress),
+        );
+        assert_has(&exchange(&server, "GET /", credentials).await, expected);
+    }
 }

@@ -109,7 +109,7 @@ fn find(routes: &Routes, request: &str) -> String {
     find_at(routes, &GatewayPort::shared(false), request)
 }
 
-/// `request` is `METHOD HOST/PATH NAME=VALUE…`. Returns the route's name, followed by `!` if the request must pass guards.
+/// `request` is `METHOD HOST/PATH NAME=VALUE…`. Returns the route's name, followed by a `!` for each object whose guards apply.
 fn find_at(routes: &Routes, port: &GatewayPort, request: &str) -> String {
     let mut words = request.split(' ');
     let method = words.next().unwrap().parse().unwrap();
@@ -135,7 +135,7 @@ fn find_at(routes: &Routes, port: &GatewayPort, request: &str) -> String {
                 .split_once('/')
                 .map_or("ingress", |(_, name)| name);
             let name = if route.forwards() { name } else { "no backend" };
-            [name, found.guard.map_or("", |_| "!")].concat()
+            [name, &"!".repeat(found.guards().count())].concat()
         }
         Err(Refusal::NoRule) => "none".to_owned(),
         Err(Refusal::Closed) => "closed".to_owned(),

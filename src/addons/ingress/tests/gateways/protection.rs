@@ -178,6 +178,11 @@ fn a_protection_that_cannot_be_given_closes_the_route_and_keeps_its_paths() {
             "look-",
         ),
         (
+            plain.replace("to: web", "to: other"),
+            "Service n/other ports: [{port: 80}] @ haproxy.org/allow-list: 192.0.2.1",
+            "haproxy.org/allow-list",
+        ),
+        (
             plain.clone(),
             "SecurityPolicy n/p targetRefs: [{kind: HTTPRoute, name: admin}], oidc: {}",
             "n/p asks for oidc",
@@ -360,4 +365,63 @@ fn a_backend_with_a_tls_policy_gets_no_plain_text() {
             &status(&cluster, Kind::BackendTlsPolicy, "n/p")["ancestors"][0]["conditions"][0];
         assert_eq!(accepted["status"] == "True", is_served, "{accepted}");
     }
+}
+
+#[test]
+fn a_route_restricts_only_the_ingresses_of_its_own_application() {
+    let admin = "to: web, matches: [{path: {value: /admin}}]";
+    let mirror = "filters: [{type: RequestMirror}]";
+    let (open, locked) = (ingress("", &["a / Prefix web"]), guarded("a / Prefix web"));
+    for (site, route, expected) in [
+        (
+            &open,
+            format!("n/r rules: [{{to: web, {mirror}}}]"),
+            "closed",
+        ),
+        (
+            &open,
+            format!("far/r rules: [{{to: web, {mirror}}}]"),
+            "ingress",
+        ),
+        (
+            &open,
+            format!("far/r rules: [{{to: web}}] @ {ALLOW_LIST}"),
+            "ingress",
+        ),
+        (
+            &locked,
+            format!("n/r rules: [{{to: web, {mirror}}}]"),
+            "ingress!",
+        ),
+        (
+            &locked,
+            format!("n/r rules: [{{{admin}, {mirror}}}]"),
+            "closed",
+        ),
+        (
+            &locked,
+            format!("n/r rules: [{{{admin}}}] @ {ALLOW_LIST}"),
+            "ingress!!",
+        ),
+    ] {
+        let route = route.replace("/r ", "/r hostnames: [a], ");
+        let cluster = cluster(&format!("{GATEWAY}\nHTTPRoute {route}"));
+        let routes = routes(&cluster, std::slice::from_ref(site));
+        assert_eq!(find(&routes, "GET a/admin"), expected, "{route}");
+    }
+}
+
+#[test]
+fn a_guarded_route_keeps_its_paths_while_its_listener_has_no_certificate() {
+    let cluster = cluster(&format!(
+        "Gateway n/door gatewayClassName: coracle, listeners: [{{name: l, port: 443, protocol: HTTPS, tls: {{certificateRefs: [{{name: 'a,b'}}]}}}}]
+        HTTPRoute n/admin hostnames: [a], rules: [{{to: web, matches: [{{path: {{value: /admin}}}}]}}] @ {ALLOW_LIST}"
+    ));
+    let routes = routes(&cluster, &[ingress("", &["a / Prefix web"])]);
+    let found = ["GET a/", "GET a/admin"]
+        .map(|request| find_at(&routes, &GatewayPort::shared(true), request));
+    assert_eq!(found, ["ingress", "closed"]);
+
+    // A watch for such a name would never list, and would hold up all Gateways.
+    assert_eq!(resolve(&cluster).sources.secrets.len(), 0);
 }

@@ -94,8 +94,20 @@ fn a_slip_in_a_gateway_does_not_release_its_address() {
     for slip in [
         format!("{GATEWAY}, addresses: [{{type: Hostname, value: a}}]"),
         GATEWAY.replace("HTTP", "TCP"),
+        GATEWAY.replace("coracle", "corcale"),
     ] {
-        let services = resolve(&with_pool(cluster(&slip))).services;
+        let mut cluster = with_pool(cluster(&slip));
+        let name = service_name(&Name::new("n", "door"));
+        cluster
+            .network
+            .assignments
+            .insert(name, Assignment::default());
+        assert_eq!(
+            status(&cluster, Kind::Gateway, "n/door")["conditions"][1]["status"],
+            "False"
+        );
+
+        let services = resolve(&cluster).services;
         assert_eq!(services, [(Name::new("n", "door"), None)].into(), "{slip}");
     }
 }
