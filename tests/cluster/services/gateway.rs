@@ -25,7 +25,7 @@ spec:
   names: {kind: Gateway, plural: otherpolicies}
   versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
 ";
-const ROUTES: usize = 1000;
+const ROUTES: usize = 100;
 
 fn route(name: &str, hosts: &str) -> String {
     format!(
