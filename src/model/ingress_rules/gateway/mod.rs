@@ -31,6 +31,8 @@ pub use resolve::{Resolution, ServedListener, resolve};
 pub use routes::Candidate;
 pub use status::{Condition, Fault, ListenerStatus, ParentStatus, Reason, Report, Status};
 
+use std::ops::RangeInclusive;
+
 pub const GROUP: &str = "gateway.networking.k8s.io";
 /// The name of our GatewayClass, which is created when the cluster has the definitions.
 pub const CLASS: &str = "coracle";
@@ -41,6 +43,9 @@ pub const CLASS: &str = "coracle";
 pub const CONTROLLER: &str = "coracle.dev/gateway";
 /// Begins the names of the Gateways' Services, which are beside that of the ingress.
 pub const SERVICE_PREFIX: &str = "coracle-gateway-";
+/// Those Services lead to these ports of the servers' addresses in the pod network. They are above the kernel's ports for
+/// outgoing connections.
+pub const TARGET_PORTS: RangeInclusive<u16> = 61_000..=64_999;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {

@@ -8,7 +8,9 @@ use crate::service::state::{is_ready, node_of};
 use crate::service::write::{SLICES, Write, has_fields};
 use coracle_ingress_rules::gateway::objects::Name;
 use coracle_ingress_rules::gateway::rule::GatewayPort;
-use coracle_ingress_rules::gateway::{Assignment, SERVICE_PREFIX, WantedService, service_name};
+use coracle_ingress_rules::gateway::{
+    Assignment, SERVICE_PREFIX, TARGET_PORTS, WantedService, service_name,
+};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, integer, list, text};
 use coracle_records::annotations::ingress::{
     CHOSEN_ADDRESSES, MANAGER, MANAGER_LABEL, NAME_LABEL, NAMESPACE, SERVICE,
@@ -16,7 +18,6 @@ use coracle_records::annotations::ingress::{
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::ops::Range;
 
 /// The Gateway that it serves, as `NAMESPACE/NAME`.
 /// - On: Service of a Gateway
@@ -30,8 +31,6 @@ const GATEWAY: &str = "coracle.dev/gateway";
 const GENERATION: &str = "coracle.dev/gateway-generation";
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 const SLICE_MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
-/// Above the kernel's ports for outgoing connections.
-const TARGET_PORTS: Range<u16> = 61_000..65_000;
 
 #[derive(Debug)]
 pub enum Change {

@@ -1,5 +1,6 @@
 //! Opens ufw and firewalld for the cluster, in their own terms. Only the board's networks get its ports.
 
+use coracle_ingress_rules::gateway::TARGET_PORTS;
 use coracle_network::host_network::HostNetwork;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
@@ -20,6 +21,8 @@ pub struct Openings {
     pub neighbours: Vec<IpNet>,
     /// Numbers with their protocols.
     pub ports: Vec<(u16, &'static str)>,
+    /// The node runs the ingress, which may serve Gateways at their own addresses.
+    pub serves_gateways: bool,
 }
 
 /// The networks in which the host has an address.
@@ -109,7 +112,15 @@ impl Firewall {
             // firewalld passes all connections whose destination was translated.
             let pods = openings.pods.iter();
             let pods = pods.filter(|pods| self == Firewall::Ufw && pods.contains(':') != is_ipv4);
-            rules.extend(pods.map(|pods| format!("ufw route allow from {from} to {pods}")));
+            for pods in pods {
+                rules.push(format!("ufw route allow from {from} to {pods}"));
+                if openings.serves_gateways {
+                    let (first, last) = TARGET_PORTS.into_inner();
+                    rules.push(format!(
+                        "ufw allow from {from} to {pods} port {first}:{last} proto tcp"
+                    ));
+                }
+            }
         }
         rules
     }
@@ -186,6 +197,7 @@ mod tests {
             pods: vec!["10.42.0.0/16".to_owned()],
             neighbours: own_networks(&host),
             ports: vec![(6443, "tcp")],
+            serves_gateways: true,
         };
         let commands = |firewall: Firewall| {
             let commands = firewall.commands(&openings);
@@ -198,6 +210,7 @@ mod tests {
             [
                 "ufw allow from 192.168.1.0/24 to any port 6443 proto tcp comment coracle",
                 "ufw route allow from 192.168.1.0/24 to 10.42.0.0/16 comment coracle",
+                "ufw allow from 192.168.1.0/24 to 10.42.0.0/16 port 61000:64999 proto tcp comment coracle",
             ]
         );
         assert!(Firewall::Ufw.has_rules(&openings, &ufw.join("\n")));

@@ -138,6 +138,7 @@ impl Node {
                 .collect(),
             neighbours: own_networks(host),
             ports: udp.chain(tcp.iter().map(|port| (*port, "tcp"))).collect(),
+            serves_gateways: options.ingress.is_some(),
         };
         Node {
             network,
