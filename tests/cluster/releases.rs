@@ -358,10 +358,11 @@ const WEB_NEEDS: &str = r"
 {apiVersion: v1, kind: ConfigMap, metadata: {name: held, finalizers: [example.com/cleanup]}}
 ";
 
-/// Only 8080 is a port of the pod.
 const WEB_ROUTE: &str = r"
 ---
-{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{name: a, port: 8080}, {name: b, port: 81}]}}
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 8080}]}}
+---
+{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: open}, spec: {podSelector: {}, ingress: [{}]}}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
@@ -370,8 +371,8 @@ spec: {gatewayClassName: coracle, listeners: [{name: http, protocol: HTTP, port:
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
-metadata: {name: web}
-spec: {parentRefs: [{name: GATEWAY}], hostnames: [web.test], rules: [{backendRefs: [{name: web, port: PORT}]}]}
+metadata: {name: web, annotations: {nginx.ingress.kubernetes.io/backend-protocol: SCHEME}}
+spec: {parentRefs: [{name: GATEWAY}], hostnames: [web.test], rules: [{backendRefs: [{name: web, port: 8080}]}]}
 ";
 
 fn a_trial_survives_a_bad_rename_a_rollout_undo_and_a_finalizer() {
@@ -439,21 +440,25 @@ fn a_trial_survives_a_bad_rename_a_rollout_undo_and_a_finalizer() {
     site.kubectl(&["get", "serviceaccount/web"]).must();
 
     define_kinds(site);
-    let route = |gateway, port| WEB_ROUTE.replace("GATEWAY", gateway).replace("PORT", port);
-    build(["web", "default", ""], &route("door", "8080"), 600);
+    let route = |gateway, scheme| {
+        WEB_ROUTE
+            .replace("GATEWAY", gateway)
+            .replace("SCHEME", scheme)
+    };
+    build(["web", "default", ""], &route("door", "HTTP"), 600);
     await_log("release 5 is ready");
     site.kubectl(&["get", "serviceaccount/web"])
         .must_fail_with("not found");
 
     // The route's conditions show the first fault, and only a visit the second.
-    build(["web", "default", ""], &route("typo", "8080"), 1);
+    build(["web", "default", ""], &route("typo", "HTTP"), 1);
     await_log("undoing release 6, because HTTPRoute default/web");
-    build(["web", "default", ""], &route("door", "81"), 1);
+    build(["web", "default", ""], &route("door", "HTTPS"), 1);
     await_status(site, "the route web.test/ has worked before");
     site.wait_for(
         "default",
         "httproute/web",
-        "{..backendRefs[0].port}",
-        "8080",
+        r"{.metadata.annotations.nginx\.ingress\.kubernetes\.io/backend-protocol}",
+        "HTTP",
     );
 }
