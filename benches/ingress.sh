@@ -31,7 +31,7 @@ declare -A loads=([HTTP/1.1]='--h1 --clients 64' [HTTP/2]='--clients 8 --max-con
 configure_nginx() {
   local folders
   folders=$(printf "%s_temp_path $work/nginx; " client_body proxy fastcgi uwsgi scgi)
-  echo "daemon off; pid $work/$1.pid; error_log $work/$1.log; worker_processes $2; events {}
+  echo "daemon off; user root; pid $work/$1.pid; error_log $work/$1.log; worker_processes $2; events {}
     http { $folders access_log off; keepalive_requests 100000000; $3 }" > "$work/$1.conf"
 }
 

@@ -78,7 +78,7 @@ kind: EndpointSlice
 metadata: {name: $1, labels: {kubernetes.io/service-name: $1}}
 addressType: IPv4
 ports: [{name: main, port: $2}]
-endpoints: [{addresses: [$NET.254]}]
+endpoints: [{addresses: [$NET.254], conditions: {ready: true}}]
 END
 }
 
