@@ -73,6 +73,15 @@ pub fn address_changes_and_failover() {
     let (_, client) = await_answer(&lab, "the Gateway's address", || from_outside(front));
     assert_eq!(from_outside(SocketAddr::from((lab.address(0), 80))), None);
 
+    // Its successor would have no guards.
+    let guard = "nginx.ingress.kubernetes.io/denylist-source-range";
+    let annotate = |change: String| node.kubectl(&["annotate", "gatewayclass/coracle", &change]);
+    annotate(format!("{guard}=0.0.0.0/0")).must();
+    assert!(eventually(|| from_outside(front).is_none()));
+    node.kubectl(&["delete", "gatewayclass/coracle"])
+        .must_fail_with("without its protections");
+    annotate(format!("{guard}-")).must();
+
     // Neither a definition that is never served nor the loss of the class may hold anything up.
     node.apply(CLASHING_DEFINITION);
     node.kubectl(&["delete", "--wait=false", "gatewayclass/coracle"])

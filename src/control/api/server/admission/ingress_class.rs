@@ -1,4 +1,4 @@
-//! Keeps an IngressClass of the built-in ingress while sites rely on its protections. Without the class, a broader
+//! Keeps a class of the built-in ingress while sites rely on its protections. Without the class, a broader
 //! route, a class that takes over its name, or a recreated class would serve those sites to everybody.
 
 use crate::Api;
@@ -9,6 +9,7 @@ use coracle_client::back_off::BackOff;
 use coracle_client::{Client, PatchType};
 use coracle_ingress_rules::annotations::protections;
 use coracle_ingress_rules::classes::{CLASS, CONTROLLER, serving_class};
+use coracle_ingress_rules::gateway;
 use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_store::Store;
 use k8s_openapi::api::networking::v1::IngressClass;
@@ -29,17 +30,17 @@ const BATCH_DELAY: Duration = Duration::from_millis(100);
 impl Api {
     /// Gives a class that is being deleted its finalizer, if it needs one.
     pub(crate) fn hold_ingress_class(&self, kind: &Kind, class: &mut Value) -> ApiResult<()> {
-        if (kind.group, kind.plural) != ("networking.k8s.io", "ingressclasses") {
-            return Ok(());
-        }
-
-        let name = text(class, "/metadata/name");
-        if name == CLASS && has_protections(class) {
-            let message = format!(
-                "IngressClass {name} cannot be deleted: a server would recreate it without its protections. To give up the protections, run `kubectl annotate ingressclass {name} {}-`",
-                protections(class).join("- ")
-            );
-            return Err(ApiError::forbidden(message).with_details(kind, name));
+        match (kind.group, kind.plural) {
+            ("networking.k8s.io", "ingressclasses") if has_protections(class) => {
+                refuse_recreated(kind, class, CLASS)?;
+            }
+            // Any other GatewayClass takes its Gateways out of service when it goes.
+            (gateway::GROUP, "gatewayclasses")
+                if text(class, "/spec/controllerName") == gateway::CONTROLLER =>
+            {
+                return refuse_recreated(kind, class, gateway::CLASS);
+            }
+            _ => return Ok(()),
         }
 
         let mut finalizers = list(class, "/metadata/finalizers").to_vec();
@@ -69,6 +70,22 @@ impl Api {
             }
         }
     }
+}
+
+/// `recreated` is the name of the class that servers create.
+fn refuse_recreated(kind: &Kind, class: &Value, recreated: &str) -> ApiResult<()> {
+    let (name, protections) = (text(class, "/metadata/name"), protections(class));
+    if name != recreated || protections.is_empty() {
+        return Ok(());
+    }
+
+    let message = format!(
+        "{} {name} cannot be deleted: a server would recreate it without its protections. To give up the protections, run `kubectl annotate {} {name} {}-`",
+        kind.kind,
+        kind.kind.to_ascii_lowercase(),
+        protections.join("- ")
+    );
+    Err(ApiError::forbidden(message).with_details(kind, name))
 }
 
 async fn release_unneeded(store: &Store, client: &Client) -> ApiResult<()> {
