@@ -12,6 +12,19 @@ pub fn is_finished(phase: &str) -> bool {
     matches!(phase, "Succeeded" | "Failed")
 }
 
+/// The kind and name of the object that users know as a pod's workload: the Deployment instead of its ReplicaSet.
+/// `template_hash` is the pod's label `pod-template-hash`, or empty.
+pub fn workload<'a>(controller: (&'a str, &'a str), template_hash: &str) -> (&'a str, &'a str) {
+    let (kind, name) = controller;
+    let deployment = name
+        .strip_suffix(template_hash)
+        .and_then(|name| name.strip_suffix('-'));
+    match deployment {
+        Some(name) if kind == "ReplicaSet" && !template_hash.is_empty() => ("Deployment", name),
+        _ => controller,
+    }
+}
+
 /// A container in any of the object models.
 pub trait ContainerSpec {
     fn restart_policy(&self) -> Option<&str>;

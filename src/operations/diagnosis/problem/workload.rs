@@ -15,15 +15,8 @@ pub fn workload_of(pod: &Value) -> ObjectName {
     let Some(owner) = controller(pod) else {
         return ObjectName::new("Pod", namespace, text(pod, "/metadata/name"));
     };
-    let (kind, name) = (text(owner, "/kind"), text(owner, "/name"));
+    let owner = (text(owner, "/kind"), text(owner, "/name"));
     let hash = text(pod, "/metadata/labels/pod-template-hash");
-    let deployment = name
-        .strip_suffix(hash)
-        .and_then(|name| name.strip_suffix('-'));
-    match deployment {
-        Some(deployment) if kind == "ReplicaSet" && !hash.is_empty() => {
-            ObjectName::new("Deployment", namespace, deployment)
-        }
-        _ => ObjectName::new(kind, namespace, name),
-    }
+    let (kind, name) = coracle_object::pod::workload(owner, hash);
+    ObjectName::new(kind, namespace, name)
 }
