@@ -1,6 +1,7 @@
 //! Resource usage of a cgroup: CPU, memory and processes, read from cgroup v1, hybrid and v2 files.
 //! <https://docs.kernel.org/admin-guide/cgroup-v1/memory.html>, <https://docs.kernel.org/admin-guide/cgroup-v2.html>
 
+use super::MemoryPeak;
 use super::cgroups::Layout;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -89,6 +90,26 @@ impl CgroupReader {
         Some(usage)
     }
 
+    /// Like [`CgroupReader::read`], but only CPU time and memory in use. That takes three files.
+    pub fn read_load(&mut self, cgroup: &str) -> Option<CgroupUsage> {
+        let mut usage = CgroupUsage::default();
+        match &self.layout {
+            Layout::Unified => self.read_unified_load(cgroup, &mut usage)?,
+            Layout::Legacy(_) => self.read_legacy_load(cgroup, &mut usage)?,
+        }
+        Some(usage)
+    }
+
+    /// `None` if the cgroup does not exist, or the kernel has no such counter (v2 before Linux 5.19).
+    pub fn open_memory_peak(&mut self, cgroup: &str) -> Option<MemoryPeak> {
+        let name = match self.layout {
+            Layout::Unified => "memory.peak",
+            Layout::Legacy(_) => "memory.max_usage_in_bytes",
+        };
+        self.set_path("memory", cgroup, name)?;
+        MemoryPeak::open(&self.path).ok()
+    }
+
     /// The CPU quota of `cgroup` itself, in cores; `None` if it has none.
     pub fn read_cpu_limit(&mut self, cgroup: &str) -> Option<f64> {
         let (quota, period) = if self.layout == Layout::Unified {
@@ -146,13 +167,19 @@ impl CgroupReader {
         traffic
     }
 
-    fn read_unified(&mut self, cgroup: &str, usage: &mut CgroupUsage) -> Option<()> {
+    fn read_unified_load(&mut self, cgroup: &str, usage: &mut CgroupUsage) -> Option<()> {
         unified_cpu(self.file("", cgroup, "cpu.stat")?, usage);
         if let Some(text) = self.file("", cgroup, "memory.stat") {
             unified_memory(text, usage);
         }
+        let current = self.file("", cgroup, "memory.current");
+        usage.memory_bytes = current.and_then(number).unwrap_or(0);
+        Some(())
+    }
+
+    fn read_unified(&mut self, cgroup: &str, usage: &mut CgroupUsage) -> Option<()> {
+        self.read_unified_load(cgroup, usage)?;
         for (name, target) in [
-            ("memory.current", &mut usage.memory_bytes),
             ("memory.peak", &mut usage.memory_max_bytes),
             ("memory.swap.current", &mut usage.swap_bytes),
             ("pids.current", &mut usage.pids),
@@ -168,10 +195,20 @@ impl CgroupReader {
         Some(())
     }
 
-    fn read_legacy(&mut self, cgroup: &str, usage: &mut CgroupUsage) -> Option<()> {
+    fn read_legacy_load(&mut self, cgroup: &str, usage: &mut CgroupUsage) -> Option<()> {
         usage.cpu_ns = self
             .file("cpuacct", cgroup, "cpuacct.usage")
             .and_then(number)?;
+        if let Some(text) = self.file("memory", cgroup, "memory.stat") {
+            legacy_memory(text, usage);
+        }
+        let current = self.file("memory", cgroup, "memory.usage_in_bytes");
+        usage.memory_bytes = current.and_then(number).unwrap_or(0);
+        Some(())
+    }
+
+    fn read_legacy(&mut self, cgroup: &str, usage: &mut CgroupUsage) -> Option<()> {
+        self.read_legacy_load(cgroup, usage)?;
         if let Some(text) = self.file("cpuacct", cgroup, "cpuacct.stat") {
             usage.cpu_user_ns = field(text, "user").saturating_mul(TICK_NS);
             usage.cpu_system_ns = field(text, "system").saturating_mul(TICK_NS);
@@ -181,11 +218,7 @@ impl CgroupReader {
             usage.cpu_throttled_periods = field(text, "nr_throttled");
             usage.cpu_throttled_ns = field(text, "throttled_time");
         }
-        if let Some(text) = self.file("memory", cgroup, "memory.stat") {
-            legacy_memory(text, usage);
-        }
         for (name, target) in [
-            ("memory.usage_in_bytes", &mut usage.memory_bytes),
             ("memory.max_usage_in_bytes", &mut usage.memory_max_bytes),
             ("memory.failcnt", &mut usage.memory_limit_hits),
         ] {
@@ -209,13 +242,18 @@ impl CgroupReader {
         Some(())
     }
 
-    /// Reads one file; on v2 the controller is ignored.
-    fn file(&mut self, controller: &str, cgroup: &str, name: &str) -> Option<&str> {
+    /// On v2 the controller is ignored.
+    fn set_path(&mut self, controller: &str, cgroup: &str, name: &str) -> Option<()> {
         self.path.clear();
         self.layout
             .push_controller_root(controller, &mut self.path)?;
         self.path.push(cgroup.trim_start_matches('/'));
         self.path.push(name);
+        Some(())
+    }
+
+    fn file(&mut self, controller: &str, cgroup: &str, name: &str) -> Option<&str> {
+        self.set_path(controller, cgroup, name)?;
         self.text.clear();
         File::open(&self.path)
             .ok()?

@@ -19,6 +19,7 @@ mod exec;
 mod exec_files;
 mod inspect;
 pub mod logs;
+mod memory_peak;
 mod mount_api;
 mod own_capabilities;
 mod pause;
@@ -39,7 +40,8 @@ pub use cgroup_usage::{CgroupReader, CgroupUsage};
 pub use client::Runtime;
 pub use exec::ExecSession;
 pub use inspect::{PodInspection, ShimState, inspect_pods};
-pub use mount_api::bind_read_only;
+pub use memory_peak::MemoryPeak;
+pub use mount_api::{bind_read_only, clone_read_only};
 pub use pause::Pause;
 pub use removal::remove_all;
 pub use shim::{
