@@ -58,7 +58,7 @@ fn is_allowed(window: Option<Window>) -> bool {
     window.is_none_or(|window| {
         window.contains(
             coracle_object::clock::now()
-                .to_zoned(jiff::tz::TimeZone::system())
+                .to_zoned(coracle_object::cron::local_time_zone::host_time_zone())
                 .time(),
         )
     })
