@@ -21,6 +21,7 @@ mod decide;
 pub mod dependencies;
 pub mod documents;
 mod folder;
+pub mod guard_handover;
 pub mod kept;
 pub mod manifest;
 pub mod objects;

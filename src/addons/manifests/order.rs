@@ -30,6 +30,11 @@ pub fn is_route(id: &ObjectId) -> bool {
     id.group() == GATEWAY_GROUP && id.kind.ends_with("Route")
 }
 
+/// Whether routes inherit the guards in its annotations.
+pub fn gives_guards(id: &ObjectId) -> bool {
+    id.group() == GATEWAY_GROUP && matches!(id.kind.as_str(), "Gateway" | "GatewayClass")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

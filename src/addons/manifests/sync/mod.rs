@@ -3,12 +3,16 @@
 mod admission;
 mod projects;
 mod removal;
+#[cfg(test)]
+mod tests;
 
 use crate::absence::check_deleted;
 use crate::decide::{Found, Location, Step, decide};
 use crate::folder::{Entry, Folder, Reader};
+use crate::guard_handover::GuardHandover;
 use crate::manifest::{self, COLLECTION, Manifest, ObjectId, Progress, Source, Status};
 use crate::objects::{ObjectError, Objects};
+use crate::order::{gives_guards, is_route};
 use admission::Admitted;
 use coracle_client::back_off::BackOff;
 use coracle_client::informer::{self, Event, Scope};
@@ -78,13 +82,14 @@ struct Failure {
     retry_at: Instant,
 }
 
-/// An entry without some objects that it had before. They are removed after all entries are applied, because they may
-/// have moved to another one.
+/// An entry without some objects or guards that it had before. They are removed after all entries are applied, because
+/// they may have moved to another one.
 struct Outdated {
     name: String,
     path: PathBuf,
     status: Status,
     ids: Vec<ObjectId>,
+    guards: GuardHandover,
 }
 
 /// An entry of a folder, or one that was there before.
@@ -330,6 +335,12 @@ impl Sync {
                 found: OwnedFound::Entry(entry.content.clone()),
             }));
         }
+        // A guard may move from a route to the Gateway of another entry.
+        items.sort_by_cached_key(|item| {
+            let manifest = self.manifests.get(&item.name);
+            !manifest.is_some_and(|known| known.status.objects.iter().any(gives_guards))
+        });
+
         let present: BTreeSet<PathBuf> = items.iter().map(|item| item.path.clone()).collect();
         let own = |one: &&Source| one.node == self.settings.node;
         let known = self
@@ -498,22 +509,34 @@ impl Sync {
             self.write(&item.name, status.clone()).await?;
         }
         let mut api = Objects::new(&self.client, &item.name);
+        let mut guards = GuardHandover::default();
         for object in accepted {
-            errors.extend(api.apply(object).await.err());
+            let id = ObjectId::of(&object);
+            let result = match guards.first_write(&mut api, object).await {
+                Ok(object) => api.apply(object).await,
+                Err(error) => Err(error),
+            };
+            errors.extend(result.inspect_err(|error| guards.failed(&id, error)).err());
         }
         if errors.is_empty() {
             errors.extend(api.execute(&planned.steps).await.err());
         }
         status
             .set_warnings(&[warnings, rendered.warnings, planned.warnings, api.warnings].concat());
-        let outdated = Outdated {
+        let mut outdated = Outdated {
             name: item.name.clone(),
             path: item.path.clone(),
             status,
             ids: outdated,
+            guards,
         };
         if errors.is_empty() {
             return Ok(Some(outdated));
+        }
+
+        // The error of another kind must not delay a guard's new value, but it keeps the outdated routes.
+        if !outdated.ids.iter().any(is_route) {
+            errors.extend(self.remove_old_guards(&mut outdated).await);
         }
         self.report(outdated, errors).await?;
         Ok(None)
@@ -526,7 +549,12 @@ impl Sync {
         let is_left = |id: &ObjectId| left.iter().any(|(one, _)| one == id);
         let objects = &mut outdated.status.objects;
         objects.retain(|id| !ids.contains(id) || is_left(id));
-        let errors: Vec<ObjectError> = left.into_iter().map(|(_, error)| error).collect();
+
+        for (id, error) in &left {
+            outdated.guards.failed(id, error);
+        }
+        let mut errors: Vec<ObjectError> = left.into_iter().map(|(_, error)| error).collect();
+        errors.extend(self.remove_old_guards(&mut outdated).await);
         if !errors.is_empty() {
             return self.report(outdated, errors).await;
         }

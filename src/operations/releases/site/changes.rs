@@ -7,10 +7,11 @@ use super::observe::{has_ready_pod, pods_of};
 use super::overlap::{FIRST_STAGE, Overlap, Switch};
 use super::plan::{Plan, is_from_release, is_same, must_be_replaced};
 use super::store::{Stored, collection, delete};
-use super::{adoption, gateway_routes, node_ports, removal, versions};
+use super::{adoption, node_ports, removal, versions};
 use coracle_channel::pod_specs::{is_job, name_of, spec_checksum, template};
 use coracle_channel::site_objects::{get, send};
 use coracle_client::{Client, ClientError, PatchType, object_path};
+use coracle_manifests::guard_handover::GuardHandover;
 use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::{FIELD_MANAGER, ObjectError, Objects};
 use coracle_object::conditions::has_condition;
@@ -88,17 +89,20 @@ impl<'a> Changes<'a> {
         let mut objects: Vec<&Value> = self.plan.objects.iter().collect();
         objects.retain(|object| !overlap.postpones(object));
         objects.sort_by_key(|object| (text(object, "/kind") != "Namespace", !is_policy(object)));
-        // A guard may move from a Gateway to its routes.
-        objects.sort_by_cached_key(|object| {
-            text(object, "/kind") == "Gateway" && gateway_routes::may_guard_less(self.plan, object)
-        });
 
+        let mut guards = GuardHandover::default();
         let mut first_error = None;
         for object in objects {
             stored.confirm().await?;
-            match self.apply_one(overlap.marked(self.plan, object)).await {
+            let marked = overlap.marked(self.plan, object);
+            let result = match guards.first_write(&mut self.api, marked).await {
+                Ok(first) => self.apply_one(first).await,
+                Err(error) => Err(error),
+            };
+            match result {
                 Err(error) if error.is_final && left.is_empty() => return Ok(Some(error)),
                 Err(error) => {
+                    guards.failed(&ObjectId::of(object), &error);
                     first_error = first_error.or(Some(ObjectError {
                         is_final: false,
                         ..error
@@ -107,7 +111,17 @@ impl<'a> Changes<'a> {
                 Ok(()) => {}
             }
         }
-        Ok(first_error.or(left.into_iter().next()))
+        if let Some(error) = first_error.or(left.into_iter().next()) {
+            return Ok(Some(error));
+        }
+
+        for object in guards.last_writes() {
+            stored.confirm().await?;
+            if let Err(error) = self.apply_one(object).await {
+                return Ok(Some(error));
+            }
+        }
+        Ok(None)
     }
 
     /// Carries out the switches whose backends are ready, and takes them off the list.
@@ -306,19 +320,45 @@ impl<'a> Changes<'a> {
             tracing::warn!("cannot free node ports for the rollback: {error}");
         }
 
+        let mut guards = GuardHandover::default();
         let mut errors = Vec::new();
         for object in std::mem::take(saved) {
             stored.confirm().await?;
-            let id = ObjectId::of(&object);
-            match self.restore(&id, object.clone()).await {
-                Ok(true) => continue,
-                Ok(false) => errors.push(ObjectError::waiting(&id, "cannot be created yet")),
-                Err(error) => errors.push(ObjectError::new(&id, &error)),
+            let result = match guards.first_write(&mut self.api, object.clone()).await {
+                Ok(first) => self.restore_fully(first).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = result {
+                guards.failed(&ObjectId::of(&object), &error);
+                errors.push(error);
+            } else if !guards.postponed().contains(&object) {
+                continue;
             }
             saved.push(object);
         }
+
+        // An object that the trial has left may be a route.
+        if left.is_empty() {
+            for object in guards.last_writes() {
+                stored.confirm().await?;
+                match self.restore_fully(object.clone()).await {
+                    Ok(()) => saved.retain(|other| *other != object),
+                    Err(error) => errors.push(error),
+                }
+            }
+        }
         errors.extend(left);
         Ok(errors)
+    }
+
+    /// Like [`Self::restore`], but an object that has to wait is an error.
+    async fn restore_fully(&mut self, saved: Value) -> Result<(), ObjectError> {
+        let id = ObjectId::of(&saved);
+        match self.restore(&id, saved).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(ObjectError::waiting(&id, "cannot be created yet")),
+            Err(error) => Err(ObjectError::new(&id, &error)),
+        }
     }
 
     /// Returns whether the object is as it was.

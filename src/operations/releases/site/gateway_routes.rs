@@ -6,12 +6,10 @@ use super::plan::Plan;
 use coracle_channel::pod_specs::{name, name_of};
 use coracle_diagnosis::problem::ObjectName;
 use coracle_ingress_rules::gateway::{GROUP, Kind};
+use coracle_manifests::guard_handover::lost_guards;
 use coracle_manifests::manifest::ObjectId;
-use coracle_object::json_fields::{Fields, list, map, text};
+use coracle_object::json_fields::{Fields, list, text};
 use serde_json::Value;
-
-/// The annotations with which a Gateway guards its routes have this, in the dialects of nginx and Traefik.
-const GUARD_DOMAIN: &str = ".ingress.kubernetes.io/";
 
 fn kind(id: &ObjectId) -> Option<Kind> {
     let mut kinds = Kind::ALL.into_iter();
@@ -67,7 +65,7 @@ fn may_guard_routes(object: &Value) -> bool {
 }
 
 /// Whether `object` is a Gateway or a policy of the release that may guard less than it did before.
-pub fn may_guard_less(plan: &Plan, object: &Value) -> bool {
+fn may_guard_less(plan: &Plan, object: &Value) -> bool {
     let id = ObjectId::of(object);
     let is_gateway = kind(&id) == Some(Kind::Gateway);
     if !is_gateway && !may_guard_routes(object) {
@@ -81,11 +79,7 @@ pub fn may_guard_less(plan: &Plan, object: &Value) -> bool {
     if !is_gateway {
         return plan.baseline.changed.contains(&name_of(&id));
     }
-    let is_lost = |(key, value): (&String, &Value)| {
-        key.contains(GUARD_DOMAIN)
-            && object.field(["metadata", "annotations", key.as_str()]) != value
-    };
-    map(before, "/metadata/annotations").iter().any(is_lost)
+    !lost_guards(before, object).is_empty()
 }
 
 /// The old routes that keep their guards while the release is applied. Others must not outlast its beginning.

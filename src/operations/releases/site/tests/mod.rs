@@ -1,5 +1,6 @@
 //! Tests of the site's decisions.
 
+mod guards;
 mod hub;
 mod overlap;
 mod simulation;

@@ -25,7 +25,7 @@ fn deployment(name: &str, pod: &Value) -> Value {
     )
 }
 
-fn plan(mut before: Vec<Value>, after: Vec<Value>) -> Plan {
+pub fn plan(mut before: Vec<Value>, after: Vec<Value>) -> Plan {
     let mut survey = Survey::default();
     for object in after {
         let live = before
@@ -124,11 +124,11 @@ fn routes_wait_for_their_new_pods() {
     assert_eq!(overlap.switches[2].backends, [&plan.objects[0]]);
 }
 
-fn of_gateway_api(kind: &str, name: &str, spec: &Value) -> Value {
+pub fn of_gateway_api(kind: &str, name: &str, spec: &Value) -> Value {
     object("gateway.networking.k8s.io/v1", kind, name, spec)
 }
 
-fn route(name: &str, gateway: &str, service: &str) -> Value {
+pub fn route(name: &str, gateway: &str, service: &str) -> Value {
     let rules = json!([{"backendRefs": [{"name": service}]}]);
     let spec = json!({"parentRefs": [{"name": gateway}], "rules": rules});
     of_gateway_api("HTTPRoute", name, &spec)
