@@ -101,7 +101,10 @@ impl Controller {
     ) {
         let resolving = coracle_containment::spawn_blocking(move || {
             let mut resolution = resolve(&cluster);
-            let table = GatewayTable::new(std::mem::take(&mut resolution.listeners));
+            let table = GatewayTable::new(
+                std::mem::take(&mut resolution.listeners),
+                std::mem::take(&mut resolution.reservations),
+            );
             (resolution, table)
         });
         let Ok((

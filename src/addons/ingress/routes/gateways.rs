@@ -2,7 +2,9 @@
 
 use super::{Entry, Host};
 use coracle_ingress_rules::gateway::rule::GatewayPort;
-use coracle_ingress_rules::gateway::{Candidate, Certificate, ServedListener, hostname};
+use coracle_ingress_rules::gateway::{
+    Candidate, Certificate, Reservations, ServedListener, hostname,
+};
 use coracle_ingress_rules::route::HttpsRedirect;
 use rustls::sign::CertifiedKey;
 use std::cmp::Reverse;
@@ -13,6 +15,7 @@ use std::sync::Arc;
 pub struct GatewayTable {
     /// The most specific listener first.
     ports: BTreeMap<GatewayPort, Vec<ListenerTable>>,
+    reservations: BTreeMap<GatewayPort, ListenerTable>,
 }
 
 pub struct ListenerTable {
@@ -24,7 +27,7 @@ pub struct ListenerTable {
 }
 
 impl GatewayTable {
-    pub fn new(listeners: Vec<ServedListener>) -> GatewayTable {
+    pub fn new(listeners: Vec<ServedListener>, reservations: Reservations) -> GatewayTable {
         let mut table = GatewayTable::default();
         for listener in listeners {
             let all = table.ports.entry(listener.port.clone()).or_default();
@@ -32,6 +35,17 @@ impl GatewayTable {
         }
         for all in table.ports.values_mut() {
             all.sort_by_key(|listener| Reverse(hostname::specificity(&listener.hostname)));
+        }
+
+        for (port, candidates) in reservations {
+            let for_all_hosts = ServedListener {
+                port: port.clone(),
+                hostname: String::new(),
+                certificates: Vec::new(),
+                candidates,
+            };
+            let closed = ListenerTable::new(for_all_hosts);
+            table.reservations.insert(port, closed);
         }
         table
     }
@@ -44,6 +58,13 @@ impl GatewayTable {
     pub fn listener(&self, port: &GatewayPort, host: &str) -> Option<&ListenerTable> {
         let mut all = self.ports.get(port)?.iter();
         all.find(|listener| hostname::contains(&listener.hostname, host))
+    }
+
+    /// The routes of the host's listener, and then the reservations.
+    pub(super) fn hosts_for(&self, port: &GatewayPort, name: &str) -> Vec<Option<&Host>> {
+        let tables = self.listener(port, name).into_iter();
+        let tables = tables.chain(self.reservations.get(port));
+        tables.flat_map(|table| table.hosts_for(name)).collect()
     }
 
     pub(super) fn hosts(&self) -> impl Iterator<Item = &Host> {
@@ -85,13 +106,13 @@ impl ListenerTable {
     }
 
     /// The most specific first.
-    pub(super) fn hosts_for(&self, name: &str) -> Vec<Option<&Host>> {
+    fn hosts_for(&self, name: &str) -> impl Iterator<Item = Option<&Host>> {
         let wider = self
             .wider
             .iter()
             .filter(|(own, _)| hostname::contains(own, name));
         let wider = wider.map(|(_, host)| Some(host));
-        std::iter::once(self.exact.get(name)).chain(wider).collect()
+        std::iter::once(self.exact.get(name)).chain(wider)
     }
 }
 

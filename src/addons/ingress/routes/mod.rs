@@ -101,10 +101,9 @@ impl Routes {
         let wildcard = name
             .split_once('.')
             .and_then(|(_, domain)| self.wildcard.get(domain));
-        let listener = self.gateways.listener(port, name);
         Site {
             ingresses: [self.exact.get(name), wildcard, Some(&self.any)],
-            gateway: listener.map_or_default(|own| own.hosts_for(name)),
+            gateway: self.gateways.hosts_for(port, name),
             is_shared: port.service.is_none(),
             closed_namespaces: &self.closed_namespaces,
             listener: if port.is_tls {

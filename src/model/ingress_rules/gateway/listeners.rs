@@ -22,6 +22,8 @@ pub(super) struct Listener<'a> {
     pub spec: &'a ListenerSpec,
     /// `None`: it gets no connections.
     pub port: Option<GatewayPort>,
+    /// The port of the ingress for which it asks, even if it does not get it.
+    pub shared_port: Option<GatewayPort>,
     pub kinds: Vec<Kind>,
     pub certificates: Vec<Certificate>,
     /// Why it is not accepted.
@@ -40,6 +42,7 @@ impl<'a> Listener<'a> {
         let mut listener = Listener {
             spec,
             port: None,
+            shared_port: None,
             kinds: Vec::new(),
             certificates: Vec::new(),
             refusal: None,
@@ -58,9 +61,9 @@ impl<'a> Listener<'a> {
         if is_tls {
             listener.load_certificates(index, &gateway.metadata.namespace);
         }
-        match check_rivals(gateway, spec)
-            .and_then(|()| port_of(&index.cluster.network, service, spec.port, is_tls))
-        {
+        let port = port_of(&index.cluster.network, service, spec.port, is_tls);
+        listener.shared_port = port.clone().ok().filter(|port| port.service.is_none());
+        match check_rivals(gateway, spec).and(port) {
             Ok(port) => {
                 // It keeps its port, so that a wider listener does not take its hosts.
                 listener.port = Some(port);

@@ -27,7 +27,7 @@ pub use addresses::{WantedService, service_name};
 pub use cluster::{Assignment, Cluster, Network, Resource, Service, Sources};
 pub use foreign_policies::{ForeignPolicy, TARGET_FIELDS};
 pub use listeners::Certificate;
-pub use resolve::{Resolution, ServedListener, resolve};
+pub use resolve::{Reservations, Resolution, ServedListener, resolve};
 pub use routes::Candidate;
 pub use status::{Condition, Fault, ListenerStatus, ParentStatus, Reason, Report, Status};
 

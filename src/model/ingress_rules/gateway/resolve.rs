@@ -16,11 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub struct Resolution {
     pub listeners: Vec<ServedListener>,
+    pub reservations: Reservations,
     /// By Gateway. `None`: it is not accepted, and its Service stays as it is, so that a slip does not cost its address.
     pub services: BTreeMap<Name, Option<WantedService>>,
     pub statuses: BTreeMap<(Kind, Name), Status>,
     pub sources: Sources,
 }
+
+/// For each port of the ingress, the closed matches of guarded routes whose listener is not served there. They follow
+/// the routes of served listeners, so that a refused Gateway takes no request from another one.
+pub type Reservations = BTreeMap<GatewayPort, Vec<Candidate>>;
 
 #[derive(Debug)]
 pub struct ServedListener {
@@ -39,6 +44,7 @@ struct Resolver<'a> {
     positions: BTreeMap<Name, usize>,
     /// By the positions of Gateway and listener, the oldest route first.
     candidates: BTreeMap<(usize, usize), Vec<Candidate>>,
+    reservations: Reservations,
     /// The Gateways with a route to each Service.
     users: BTreeMap<Name, BTreeSet<Name>>,
 }
@@ -83,6 +89,7 @@ pub fn resolve(cluster: &Cluster) -> Resolution {
         positions: names.zip(0..).collect(),
         gateways,
         candidates: BTreeMap::new(),
+        reservations: BTreeMap::new(),
         users: BTreeMap::new(),
     };
     for (kind, route) in &index.routes {
@@ -163,9 +170,16 @@ impl<'a> Resolver<'a> {
 
         for attachment in &attachments {
             let gateway = self.gateways.get_mut(position)?;
+            let is_served = gateway.is_served();
             let listener = gateway.listeners.get_mut(attachment.position)?;
             listener.attached_routes += usize::from(translation.refusal.is_none());
-            let Some(port) = &listener.port else {
+            let Some(port) = listener.port.as_ref().filter(|_| is_served) else {
+                if let Some(port) = &listener.shared_port {
+                    let hosts = attachment.hosts.iter();
+                    let closed = hosts.flat_map(|host| translation.reservations(port, host));
+                    let all = self.reservations.entry(port.clone()).or_default();
+                    all.extend(closed);
+                }
                 continue;
             };
             let all = self
@@ -227,6 +241,11 @@ impl<'a> Resolver<'a> {
                 });
             }
         }
+
+        for candidates in self.reservations.values_mut() {
+            candidates.sort_by_key(|candidate| Reverse(candidate.precedence));
+        }
+        resolution.reservations = self.reservations;
 
         for (name, status) in self.tls_policies.statuses(&self.users) {
             resolution

@@ -93,7 +93,9 @@ fn with_pool(mut cluster: Cluster) -> Cluster {
 
 fn routes(cluster: &Cluster, ingresses: &[Value]) -> Routes {
     let mut routes = table(ingresses);
-    routes.gateways = Arc::new(GatewayTable::new(resolve(cluster).listeners));
+    let resolution = resolve(cluster);
+    let gateways = GatewayTable::new(resolution.listeners, resolution.reservations);
+    routes.gateways = Arc::new(gateways);
     routes
 }
 

@@ -425,3 +425,46 @@ fn a_guarded_route_keeps_its_paths_while_its_listener_has_no_certificate() {
     // A watch for such a name would never list, and would hold up all Gateways.
     assert_eq!(resolve(&cluster).sources.secrets.len(), 0);
 }
+
+#[test]
+fn a_guarded_route_keeps_its_paths_while_its_gateway_is_refused() {
+    let listeners = "listeners: [{name: l, port: 80, protocol: HTTP}]";
+    let admin = "hostnames: [a], rules: [{to: web, matches: [{path: {value: /admin}}]}]";
+    let ranges = "infrastructure: {annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: 10.0.0.0/8}}";
+    for (older, fields) in [
+        ("", "addresses: [{value: 192.0.2.1}]"),
+        ("", "infrastructure: {parametersRef: {kind: K, name: p}}"),
+        ("", "ofNextYear: 1"),
+        ("", ranges),
+        (&*GATEWAY.replace("n/door", "n/rival"), "addresses: []"),
+    ] {
+        for (annotation, expected) in [(ALLOW_LIST, "closed"), ("a: b", "ingress")] {
+            let cluster = cluster(&format!(
+                "{older}
+                Gateway n/door gatewayClassName: coracle, {fields}, {listeners}
+                HTTPRoute n/admin {admin} @ {annotation}"
+            ));
+            let routes = routes(&cluster, &[ingress("", &["a / Prefix web"])]);
+            let found =
+                ["GET a/", "GET a/admin", "GET a/ADMIN"].map(|request| find(&routes, request));
+            assert_eq!(found, ["ingress", expected, expected], "{fields}");
+        }
+    }
+}
+
+#[test]
+fn a_refused_gateway_takes_no_request_from_a_served_one() {
+    let cluster = cluster(&format!(
+        "Gateway n/slip gatewayClassName: coracle, ofNextYear: 1, listeners: [{{name: l, port: 80, protocol: HTTP, hostname: a}}]
+        {GATEWAY}
+        HTTPRoute n/both parentRefs: [{{name: slip}}, {{name: door}}], rules: [{{to: web, matches: [{{path: {{value: /admin}}}}]}}] @ {ALLOW_LIST}
+        HTTPRoute n/lost parentRefs: [{{name: slip}}], rules: [{{to: web}}] @ {ALLOW_LIST}
+        HTTPRoute n/open rules: [{{to: web, matches: [{{path: {{value: /shop}}}}]}}]"
+    ));
+    let routes = routes(&cluster, &[]);
+    let found = ["GET a/admin", "GET a/shop", "GET a/", "GET b/"];
+    assert_eq!(
+        found.map(|request| find(&routes, request)),
+        ["both!", "open", "closed", "none"]
+    );
+}
