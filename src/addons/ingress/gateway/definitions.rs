@@ -3,7 +3,9 @@
 use coracle_client::Client;
 use coracle_client::back_off::BackOff;
 use coracle_client::informer::{Event, Scope, informer_at};
-use coracle_ingress_rules::gateway::{CLASS, CONTROLLER, GROUP, Kind, TARGET_FIELDS};
+use coracle_ingress_rules::gateway::{
+    CLASS, CONTROLLER, Kind, TARGET_FIELDS, may_define_foreign_policies,
+};
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::text;
 use futures::future::ready;
@@ -19,19 +21,14 @@ use tokio::sync::Notify;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
-pub fn name_of(kind: Kind) -> String {
-    format!("{}.{GROUP}", kind.plural())
-}
-
 fn own_kind(definition: &str) -> Option<Kind> {
     Kind::ALL
         .into_iter()
-        .find(|kind| name_of(*kind) == definition)
+        .find(|kind| kind.definition() == definition)
 }
 
 pub fn is_of_interest(definition: &str) -> bool {
-    let plural = definition.split('.').next().unwrap_or_default();
-    plural.ends_with("policies") || own_kind(definition).is_some()
+    may_define_foreign_policies(definition) || own_kind(definition).is_some()
 }
 
 /// Only their metadata, because a definition can have megabytes.
@@ -45,7 +42,7 @@ pub fn watch(client: &Client, scope: Scope) -> BoxStream<'static, Event<Value>> 
 
 /// Returns when the kind Gateway exists.
 pub async fn wait(client: &Client, when_absent: impl Fn()) {
-    let mut events = watch(client, Scope::named(&name_of(Kind::Gateway)));
+    let mut events = watch(client, Scope::named(&Kind::Gateway.definition()));
     while let Some(event) = events.next().await {
         match event {
             Event::Restarted(all) if all.is_empty() => when_absent(),

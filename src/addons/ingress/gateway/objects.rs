@@ -282,7 +282,7 @@ impl Objects {
 
     /// As an owner. `None`: it has been deleted.
     pub fn gateway_definition(&self) -> Option<Value> {
-        let name = definitions::name_of(Kind::Gateway);
+        let name = Kind::Gateway.definition();
         let uid = &self.defined.get(&name)?.revision.uid;
         Some(
             json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "name": name, "uid": uid}),

@@ -43,6 +43,12 @@ const HARMLESS: &[&str] = &[
     "useClientProtocol",
 ];
 
+/// Judges a CustomResourceDefinition by its name.
+pub fn may_define_foreign_policies(definition: &str) -> bool {
+    let plural = definition.split('.').next().unwrap_or_default();
+    plural.ends_with("policies") && definition != Kind::BackendTlsPolicy.definition()
+}
+
 #[derive(Debug, PartialEq)]
 pub struct ForeignPolicy {
     /// Such as `SecurityPolicy shop/sign-in`.

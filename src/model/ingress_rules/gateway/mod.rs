@@ -25,7 +25,7 @@ mod tls_policies;
 
 pub use addresses::{WantedService, service_name};
 pub use cluster::{Assignment, Cluster, Network, Resource, Service, Sources};
-pub use foreign_policies::{ForeignPolicy, TARGET_FIELDS};
+pub use foreign_policies::{ForeignPolicy, TARGET_FIELDS, may_define_foreign_policies};
 pub use listeners::Certificate;
 pub use resolve::{Reservations, Resolution, ServedListener, resolve};
 pub use routes::Candidate;
@@ -97,6 +97,11 @@ impl Kind {
         } else {
             "v1"
         }
+    }
+
+    /// The name of its CustomResourceDefinition.
+    pub fn definition(self) -> String {
+        format!("{}.{GROUP}", self.plural())
     }
 
     /// The path of all its objects.

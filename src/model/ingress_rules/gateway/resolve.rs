@@ -20,6 +20,8 @@ pub struct Resolution {
     /// By Gateway. `None`: it is not accepted, and its Service stays as it is, so that a slip does not cost its address.
     pub services: BTreeMap<Name, Option<WantedService>>,
     pub statuses: BTreeMap<(Kind, Name), Status>,
+    /// The routes that other controllers' policies close, each with the reason.
+    pub closed_by_policies: BTreeMap<(Kind, Name), String>,
     pub sources: Sources,
 }
 
@@ -45,6 +47,7 @@ struct Resolver<'a> {
     /// By the positions of Gateway and listener, the oldest route first.
     candidates: BTreeMap<(usize, usize), Vec<Candidate>>,
     reservations: Reservations,
+    closed_by_policies: BTreeMap<(Kind, Name), String>,
     /// The Gateways with a route to each Service.
     users: BTreeMap<Name, BTreeSet<Name>>,
 }
@@ -90,6 +93,7 @@ pub fn resolve(cluster: &Cluster) -> Resolution {
         gateways,
         candidates: BTreeMap::new(),
         reservations: BTreeMap::new(),
+        closed_by_policies: BTreeMap::new(),
         users: BTreeMap::new(),
     };
     for (kind, route) in &index.routes {
@@ -159,6 +163,10 @@ impl<'a> Resolver<'a> {
             attachments: &attachments,
         };
         let translation = Translation::new(&context, kind, route);
+        if let Some(why) = &translation.closing_policy {
+            let key = (kind, route.metadata.name());
+            self.closed_by_policies.insert(key, why.clone());
+        }
         for service in translation
             .services
             .iter()
@@ -246,6 +254,7 @@ impl<'a> Resolver<'a> {
             candidates.sort_by_key(|candidate| Reverse(candidate.precedence));
         }
         resolution.reservations = self.reservations;
+        resolution.closed_by_policies = self.closed_by_policies;
 
         for (name, status) in self.tls_policies.statuses(&self.users) {
             resolution

@@ -89,6 +89,8 @@ pub struct Translation<'a> {
     rules: Vec<TranslatedRule>,
     /// Why it is closed.
     pub refusal: Option<Fault>,
+    /// The refusal of the first policy of another controller that closes it.
+    pub closing_policy: Option<String>,
     pub unresolved: Option<Fault>,
     /// A sentence for each setting without effect.
     pub warnings: Vec<String>,
@@ -147,6 +149,7 @@ impl<'a> Translation<'a> {
                     "{why}; correct that annotation on the route, its Gateway or its class"
                 ))
             }),
+            closing_policy: None,
             unresolved: None,
             warnings: settings.findings.warnings,
             services: Vec::new(),
@@ -192,7 +195,10 @@ impl<'a> Translation<'a> {
                 || policy.targets(Kind::GatewayClass, &gateway.class.metadata, None)
                 || context.listeners().any(targets_listener);
             match applies.then(|| policy.refusal()).flatten() {
-                Some(why) => self.close(why),
+                Some(why) => {
+                    self.close(&why);
+                    self.closing_policy.get_or_insert(why);
+                }
                 None if is_own => self.warnings.push(policy.warning()),
                 None => {}
             }
