@@ -30,17 +30,15 @@ const BATCH_DELAY: Duration = Duration::from_millis(100);
 impl Api {
     /// Gives a class that is being deleted its finalizer, if it needs one.
     pub(crate) fn hold_ingress_class(&self, kind: &Kind, class: &mut Value) -> ApiResult<()> {
-        match (kind.group, kind.plural) {
+        let refusal = match (kind.group, kind.plural) {
             ("networking.k8s.io", "ingressclasses") if has_protections(class) => {
-                refuse_recreated(kind, class, CLASS)?;
+                refuse_recreated(kind.kind, class, CLASS)
             }
-            // Any other GatewayClass takes its Gateways out of service when it goes.
-            (gateway::GROUP, "gatewayclasses")
-                if text(class, "/spec/controllerName") == gateway::CONTROLLER =>
-            {
-                return refuse_recreated(kind, class, gateway::CLASS);
-            }
+            (gateway::GROUP, "gatewayclasses") => refuse_recreated_gateway_class(class),
             _ => return Ok(()),
+        };
+        if let Some(why) = refusal {
+            return Err(ApiError::forbidden(why).with_details(kind, text(class, "/metadata/name")));
         }
 
         let mut finalizers = list(class, "/metadata/finalizers").to_vec();
@@ -72,20 +70,22 @@ impl Api {
     }
 }
 
-/// `recreated` is the name of the class that servers create.
-fn refuse_recreated(kind: &Kind, class: &Value, recreated: &str) -> ApiResult<()> {
-    let (name, protections) = (text(class, "/metadata/name"), protections(class));
-    if name != recreated || protections.is_empty() {
-        return Ok(());
-    }
+/// Any other GatewayClass takes its Gateways out of service when it goes.
+pub(super) fn refuse_recreated_gateway_class(class: &Value) -> Option<String> {
+    refuse_recreated(gateway::Kind::GatewayClass.name(), class, gateway::CLASS)
+        .filter(|_| text(class, "/spec/controllerName") == gateway::CONTROLLER)
+}
 
-    let message = format!(
-        "{} {name} cannot be deleted: a server would recreate it without its protections. To give up the protections, run `kubectl annotate {} {name} {}-`",
-        kind.kind,
-        kind.kind.to_ascii_lowercase(),
-        protections.join("- ")
-    );
-    Err(ApiError::forbidden(message).with_details(kind, name))
+/// Why the class cannot be deleted. `recreated` is the name of the class that servers create.
+fn refuse_recreated(kind: &str, class: &Value, recreated: &str) -> Option<String> {
+    let (name, protections) = (text(class, "/metadata/name"), protections(class));
+    (name == recreated && !protections.is_empty()).then(|| {
+        format!(
+            "{kind} {name} cannot be deleted: a server would recreate it without its protections. To give up the protections, run `kubectl annotate {} {name} {}-`",
+            kind.to_ascii_lowercase(),
+            protections.join("- ")
+        )
+    })
 }
 
 async fn release_unneeded(store: &Store, client: &Client) -> ApiResult<()> {

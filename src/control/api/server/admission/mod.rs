@@ -7,6 +7,7 @@ mod authorizer;
 mod compose_services;
 mod connection;
 mod default_class;
+mod gateway_definitions;
 mod ineffective;
 mod ingress_class;
 mod ingress_ports;

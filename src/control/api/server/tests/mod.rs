@@ -15,6 +15,7 @@ mod deletion;
 mod errors;
 mod expiring_streams;
 mod flow_control;
+mod gateway_definitions;
 mod kinds;
 mod kubelet_port;
 mod large_objects;

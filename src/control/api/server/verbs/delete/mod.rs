@@ -202,9 +202,13 @@ impl Api {
             }
             check_preconditions(kind, name, options, &before)?;
             let mut object = before.clone();
-            self.hold_ingress_class(kind, &mut object)?;
+            // The objects of a deleted definition were judged with it, and a refusal now would hold it up for ever.
+            if deletion.admission.is_some() {
+                self.hold_ingress_class(kind, &mut object)?;
+            }
             let mut ops = also(&mut object)?;
             if custom_kinds::is_definition(kind) {
+                self.check_definition_deletion(kind, &before).await?;
                 custom_kinds::mark_deleted(&mut object, coracle_object::clock::now());
             } else {
                 mark_deleted(
