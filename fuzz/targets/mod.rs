@@ -16,6 +16,7 @@ mod dns;
 mod dns_rules;
 mod frugal_watch;
 mod gateway_routes;
+mod history;
 mod htpasswd;
 mod hub_messages;
 mod image_archive;
@@ -69,6 +70,7 @@ pub const TARGETS: &[(&str, Prepare)] = &[
     ("dns_rules", || Box::new(dns_rules::run)),
     ("frugal_watch", || Box::new(frugal_watch::run)),
     ("gateway_routes", || Box::new(gateway_routes::run)),
+    ("history", || Box::new(history::run)),
     ("htpasswd", || Box::new(htpasswd::run)),
     ("hub_messages", || Box::new(hub_messages::run)),
     ("image_archive", || Box::new(image_archive::run)),

@@ -510,13 +510,15 @@ check_bench_traffic() {
   privileged benches/failover.sh "$SHIPPED"
 }
 
-step bench-cards "$HOST" 'replicated volumes, and the writes of short and failing pods; needs micromamba'
+step bench-cards "$HOST" 'replicated volumes, and the writes of short and failing pods and of the history; needs micromamba'
 check_bench_cards() {
   install_for_benches
   install_for_applications
   privileged benches/volumes.sh "$SHIPPED"
   privileged benches/wear.sh "$SHIPPED"
   privileged benches/failing_pods.sh "$SHIPPED"
+  install_rust
+  privileged benches/history.sh "$(cargo bench --locked --package coracle-history --no-run 2>&1 | sed -n 's/^ *Executable .*(\(.*\))$/\1/p')"
 }
 
 step bench-links "$HOST" "the bytes of an idle agent, and of a release's deltas"

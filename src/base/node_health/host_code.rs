@@ -99,6 +99,11 @@ crate::codes! {
     /// - Fix: Check the network and the URL.
     /// - Section: Alerts and release channels
     HeartbeatUndelivered,
+    /// A node cannot save its history, or has dropped a damaged part of it within the last day.
+    /// - Severity: watch
+    /// - Fix: Check its disk with `sudo coracle doctor --verify`. Only history is lost.
+    /// - Section: Nodes
+    HistoryIncomplete,
     /// The node's binary, `nft` or the run directory is gone.
     /// - Severity: act
     /// - Fix: Put the program back. For the run directory, reboot.

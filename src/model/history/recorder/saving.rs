@@ -1,0 +1,281 @@
+//! Loads the record, and writes it to the run directory and the card. All of this blocks.
+
+use super::days::Days;
+use super::file::{self, Content, ReadError};
+use super::journal::Journal;
+use super::schedule::{self, Urgency};
+use super::{EVENTS_FILE, Recent, Recorder, Settings, Shared, State, USAGE_FILE};
+use crate::event::{Ending, Event, What};
+use crate::timestamp;
+use coracle_node_health::HostCode;
+use coracle_node_health::host_problems::{self, HostProblem};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+const DAMAGE_SHOWN: Duration = Duration::from_hours(24);
+const REMEDY: &str = "check its disk with `sudo coracle doctor --verify`; only history is lost";
+
+fn problem(predicate: String) -> HostProblem {
+    HostProblem {
+        predicate,
+        remedy: REMEDY.to_owned(),
+        is_urgent: false,
+    }
+}
+
+pub(super) fn report_damage(file: &str) {
+    let problem = problem(format!("cannot read the file {file} of its history"));
+    host_problems::set_for_a_while(HostCode::HistoryIncomplete, "damage", problem, DAMAGE_SHOWN);
+}
+
+fn report_saving(subject: &str, directory: &Path, saved: &io::Result<()>) {
+    let failure = saved.as_ref().err().map(|error| {
+        let directory = directory.display();
+        problem(format!("cannot save its history in {directory}: {error}"))
+    });
+    host_problems::set_for(HostCode::HistoryIncomplete, subject, failure);
+}
+
+/// The first whole copy. The names of those that are not go into `damaged`.
+fn load<T: Content>(directories: &[&Path], name: &str, damaged: &mut Vec<String>) -> Option<T> {
+    (directories.iter()).find_map(|directory| match file::read(&directory.join(name)) {
+        Ok(content) => Some(content),
+        Err(ReadError::Missing) => None,
+        Err(ReadError::Damaged | ReadError::Io(_)) => {
+            damaged.push(name.to_owned());
+            None
+        }
+    })
+}
+
+/// It does not create the parent, which would be on the wrong disk if the data directory's has gone.
+fn create_directory(directory: &Path) -> io::Result<()> {
+    match std::fs::create_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created,
+    }
+}
+
+impl Recorder {
+    /// Continues the record of the last process, and notes how that has ended.
+    pub fn open(settings: Settings, now: Timestamp) -> Recorder {
+        let directories = [settings.run_dir.as_path(), settings.card_dir.as_path()];
+        let mut damaged = Vec::new();
+        let mut journal: Journal =
+            load(&directories, EVENTS_FILE, &mut damaged).unwrap_or_default();
+        let mut recent = load(&directories, USAGE_FILE, &mut damaged).unwrap_or_else(|| Recent {
+            days: Days::scan(&settings.card_dir),
+            ..Recent::default()
+        });
+
+        let has_booted = journal.boot_id != settings.boot_id || !settings.run_dir.exists();
+        let after = journal.ending(has_booted);
+        let last_record = recent.table.last_start().map(timestamp);
+        let last_record = last_record.max(journal.events().next_back().map(|event| event.time));
+        let from = std::mem::replace(&mut journal.version, settings.version.clone());
+        journal.boot_id.clone_from(&settings.boot_id);
+        journal.is_stopped = false;
+        journal.stop_observing();
+
+        if matches!(after, Ending::PowerCut | Ending::Nothing) {
+            recent.schedule.expect_power_cuts();
+        }
+
+        let mut state = State {
+            recent,
+            journal,
+            has_booted,
+            clock_offset_ms: coracle_object::clock::offset_ms(),
+            is_worth_saving: has_booted,
+            ..State::default()
+        };
+        state.add(Event::new(now, What::Start { after, last_record }));
+        if after != Ending::Nothing && from != settings.version {
+            let to = settings.version.clone();
+            state.add(Event::new(now, What::Upgrade { from, to }));
+        }
+        damaged.dedup();
+        for file in damaged {
+            report_damage(&file);
+            state.add(Event::new(now, What::Damage { file }));
+        }
+        // After a crash, the card still says that the node runs.
+        state.journal_changed(match after {
+            Ending::Crash => Urgency::None,
+            _ => Urgency::Start,
+        });
+
+        Recorder(Arc::new(Shared {
+            settings,
+            state: Mutex::new(state),
+            written_bytes: Mutex::new(0),
+            changed: Notify::new(),
+        }))
+    }
+
+    /// Writes what is due. It is told the running time since the last call.
+    pub fn save(&self, elapsed_seconds: u64) {
+        let mut written_bytes = self.0.written_bytes.lock();
+        self.0.state.lock().recent.schedule.advance(elapsed_seconds);
+        // Before the card, which may stall, and after it for the schedule.
+        self.save_in_run_directory();
+        if self.save_on_card(false, &mut written_bytes) {
+            self.save_in_run_directory();
+        }
+    }
+
+    /// Writes everything, and that this process has stopped in order.
+    pub fn close(&self) {
+        let mut written_bytes = self.0.written_bytes.lock();
+        {
+            let mut state = self.0.state.lock();
+            state.journal.stop_observing();
+            state.journal.is_stopped = true;
+            state.journal_changed(Urgency::None);
+        }
+        self.save_in_run_directory();
+        self.save_on_card(true, &mut written_bytes);
+    }
+
+    /// What this process has cost the card, with an estimate for the file system.
+    pub fn written_bytes(&self) -> u64 {
+        *self.0.written_bytes.lock()
+    }
+
+    fn save_in_run_directory(&self) {
+        let directory = &self.0.settings.run_dir;
+        let write = || {
+            create_directory(directory)?;
+            if let Some(bytes) =
+                self.unsaved_journal(|state| &mut state.is_journal_in_run_directory)?
+            {
+                coracle_host::replace_private(&directory.join(EVENTS_FILE), &bytes)?;
+            }
+            let bytes = file::pack(&self.0.state.lock().recent)?;
+            coracle_host::replace(&directory.join(USAGE_FILE), &bytes)
+        };
+
+        let saved = write();
+        self.0.state.lock().is_journal_in_run_directory &= saved.is_ok();
+        report_saving("run", directory, &saved);
+    }
+
+    /// The journal's file, if it has changed since `is_saved` was set. Sets that.
+    fn unsaved_journal(
+        &self,
+        is_saved: fn(&mut State) -> &mut bool,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let mut state = self.0.state.lock();
+        let was_saved = std::mem::replace(is_saved(&mut state), true);
+        (!was_saved).then(|| file::pack(&state.journal)).transpose()
+    }
+
+    /// Returns whether it has tried to write.
+    fn save_on_card(&self, is_last: bool, written_bytes: &mut u64) -> bool {
+        let directory = &self.0.settings.card_dir;
+        let is_regular = {
+            let state = self.0.state.lock();
+            let schedule = &state.recent.schedule;
+            if !state.is_worth_saving || !(is_last || schedule.may_write()) {
+                return false;
+            }
+            is_last || schedule.is_regular_due()
+        };
+
+        let mut has_tried = false;
+        let mut write = |name: &str, bytes: Vec<u8>| {
+            has_tried = true;
+            *written_bytes += schedule::cost(bytes.len());
+            create_directory(directory)?;
+            coracle_host::replace_private(&directory.join(name), &bytes)
+        };
+        let saved = if is_regular {
+            self.write_all(is_last, &mut write)
+        } else {
+            self.write_urgent_events(&mut write)
+        };
+
+        if saved.is_err() {
+            let mut state = self.0.state.lock();
+            state.is_journal_on_card = false;
+            state.recent.schedule.note_failure();
+        }
+        if has_tried {
+            report_saving("card", directory, &saved);
+        }
+        has_tried
+    }
+
+    fn write_urgent_events(&self, write: Writer) -> io::Result<()> {
+        let mut state = self.0.state.lock();
+        if state.recent.schedule.urgency == Urgency::None {
+            return Ok(());
+        }
+        let bytes = file::pack(&state.journal)?;
+        if !state.recent.schedule.admit_urgent(bytes.len()) {
+            return Ok(());
+        }
+
+        state.recent.schedule.urgency = Urgency::None;
+        state.is_journal_on_card = true;
+        drop(state);
+        write(EVENTS_FILE, bytes)
+    }
+
+    fn write_all(&self, keeps_minutes: bool, write: Writer) -> io::Result<()> {
+        self.write_full_day(write)?;
+        {
+            let mut state = self.0.state.lock();
+            state.recent.schedule.urgency = Urgency::None;
+            state.recent.schedule.note_regular();
+            state.failed_workloads.clear();
+        }
+        if let Some(bytes) = self.unsaved_journal(|state| &mut state.is_journal_on_card)? {
+            write(EVENTS_FILE, bytes)?;
+        }
+
+        let state = self.0.state.lock();
+        let recent = &state.recent;
+        let bytes = if keeps_minutes {
+            file::pack(recent)?
+        } else {
+            file::pack(&Recent {
+                table: recent.table.without_minutes(),
+                days: recent.days.clone(),
+                schedule: recent.schedule.clone(),
+            })?
+        };
+        drop(state);
+        write(USAGE_FILE, bytes)
+    }
+
+    /// Until the next `usage` is on the card, the old one has these hours and does not list the file. So none counts twice.
+    fn write_full_day(&self, write: Writer) -> io::Result<()> {
+        let day_file = {
+            let recent = &self.0.state.lock().recent;
+            (recent.table.full_day()).map(|table| recent.days.next_file(table))
+        };
+        let Some(day_file) = day_file else {
+            return Ok(());
+        };
+        write(&day_file.day.file_name(), file::pack(&day_file)?)?;
+
+        let mut state = self.0.state.lock();
+        state.recent.table.remove_full_day();
+        state.recent.days.push(day_file.day);
+        if let Some(horizon) = state.recent.days.horizon() {
+            let in_memory = state.recent.table.span().map_or(horizon, |span| span.0);
+            state.journal.remove_before(horizon.min(in_memory));
+            state.journal_changed(Urgency::None);
+        }
+        Ok(())
+    }
+}
+
+/// Replaces a file on the card.
+type Writer<'a> = &'a mut dyn FnMut(&str, Vec<u8>) -> io::Result<()>;
