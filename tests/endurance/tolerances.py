@@ -8,8 +8,8 @@ AFTER_OPERATIONS = {
     "threads": 8,
     "descriptors": 16,
     "run: files": 12,
-    # Logs grow until they are rotated, and counters get more digits.
-    "run: KiB": 128,
+    # Logs grow until they are rotated, counters get more digits, and the history fills in its first day.
+    "run: KiB": 256,
     "data: files": 8,
     "data: KiB": 1 * MIB,
     "objects: KiB": 16,

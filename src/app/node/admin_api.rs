@@ -1,8 +1,9 @@
-//! A server's admin API below `/coracle/`: status, snapshots, encryption keys of Secrets, members,
+//! A server's admin API below `/coracle/`: status, history, snapshots, encryption keys of Secrets, members,
 //! certificates, operations and the maintenance of nodes.
 
 use super::apply::{self, ApplyApi};
 use super::generation::{CONFIRM_PATH, forks};
+use super::history::api::HistoryApi;
 use super::membership::members::Members;
 use super::membership::removal::NodeRemover;
 use super::pki::CertificatesApi;
@@ -56,6 +57,7 @@ pub struct ServerAdminApi {
     overview: Arc<Overview>,
     operation_permits: Arc<Semaphore>,
     apply: ApplyApi,
+    history: HistoryApi,
 }
 
 impl ServerAdminApi {
@@ -75,6 +77,7 @@ impl ServerAdminApi {
         };
         ServerAdminApi {
             clients,
+            history: HistoryApi::new(report.client.clone()),
             apply: ApplyApi::default(),
             source,
             snapshots,
@@ -105,6 +108,10 @@ impl AdminApi for ServerAdminApi {
                 .apply
                 .clone()
                 .answer(self.clients.of_user.clone(), request);
+            return Box::pin(async { answer.await.unwrap_or_else(ApiError::into_response) });
+        }
+        if request.uri().path() == coracle_history::PATH {
+            let answer = self.history.clone().answer(request);
             return Box::pin(async { answer.await.unwrap_or_else(ApiError::into_response) });
         }
         if request.uri().path().starts_with(super::user_status::PREFIX) {
@@ -187,7 +194,6 @@ impl AdminApi for ServerAdminApi {
                 "/coracle/status" if method == Method::GET => answer(Ok(health
                     .status(Checks {
                         write: flag("write"),
-                        history: flag("history"),
                         is_routine: false,
                         ..PROBING
                     })

@@ -149,6 +149,7 @@ impl Node {
         let mut role = KubeletOptions {
             client,
             is_server: false,
+            history: self.start_history(&config).await?,
             rewrite_secret: None,
             heartbeat: super::transport::heartbeat::of_agent(
                 membership.mesh.clone(),

@@ -11,6 +11,7 @@ mod cluster_backup;
 pub mod data_dir;
 mod failover;
 pub mod generation;
+mod history;
 mod hub;
 mod hub_rollouts;
 mod imported_images;

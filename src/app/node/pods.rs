@@ -41,6 +41,7 @@ pub struct KubeletOptions {
     pub is_server: bool,
     pub rewrite_secret: Option<coracle_kubelet::SecretRewrite>,
     pub heartbeat: coracle_kubelet::Heartbeat,
+    pub history: coracle_history::recorder::Recorder,
     pub annotations: BTreeMap<String, String>,
     /// Set once the kubelet has started.
     pub local_kubelet: LocalKubelet,
@@ -195,6 +196,7 @@ impl Node {
                 config.data_dir.clone(),
             ),
             heartbeat: role.heartbeat,
+            history: role.history,
             rewrite_secret: role.rewrite_secret,
             node_metrics: crate::transport::metrics::encode,
             is_supported_binary: |binary| {

@@ -3,6 +3,7 @@
 
 use super::data_dir::storage_health::{ObjectStore, report_through};
 use super::generation::{config_map, forks};
+use super::history::problems::ProblemRecorder;
 use super::leadership::tasks::create_default_objects;
 use super::membership::ClusterMembership;
 use super::membership::absent_nodes::dial_absent_nodes;
@@ -167,6 +168,10 @@ impl Node {
         self.start_removal(removal.clone(), &membership.mesh);
         let remote_agents = RemoteAgents::new(coracle_network::reachability::is_on_lan);
         let health = Health::new(masters.clone(), remote_agents);
+        let history = self.start_history(&config).await?;
+        let problems = ProblemRecorder::new(history.clone(), &raft);
+        health.add_source(problems.clone());
+        self.run_until_stop("history of problems", problems.run(health.clone()));
         let overview = Arc::new(Overview::new(masters.clone()));
         let operations = coracle_executor::Clients {
             own: client(coracle_executor::USER, &["system:masters"]),
@@ -245,6 +250,7 @@ impl Node {
         let mut role = KubeletOptions {
             client: own_state,
             is_server: true,
+            history: history.clone(),
             rewrite_secret: Some(super::cluster_backup::serve_relay(&api, &raft)),
             heartbeat: coracle_kubelet::Heartbeat::default(),
             annotations,
@@ -385,6 +391,7 @@ impl Node {
             options: config.releases.clone(),
             client: client("system:coracle:releases", &["system:masters"]),
             health,
+            history,
             upgrader,
             routes: self.traffic.route_trials.clone(),
             hub: Some(Arc::new(coracle_hub::channel::ChannelClient::new(agent))),

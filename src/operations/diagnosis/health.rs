@@ -1,5 +1,5 @@
-//! The cluster's status on a server: for `/coracle/status`, `/readyz/cluster`, `/metrics`, alerts and the reports to a
-//! hub. It is only collected when one of them asks.
+//! The cluster's status on a server: for `/coracle/status`, `/readyz/cluster`, `/metrics`, alerts, the history and the
+//! reports to a hub. It is only collected when one of them asks.
 
 use crate::cluster::{Checks, ClusterStatus, HubLink, RemoteAgents, VolumeState, collect};
 use crate::problem::{Problem, Severity};
@@ -25,7 +25,6 @@ const METRICS_AGE_MAX: Duration = Duration::from_secs(25);
 pub const PROBING: Checks = Checks {
     network: true,
     write: false,
-    history: false,
     is_routine: true,
     is_itemized: false,
     uptime_seconds: None,
@@ -42,6 +41,9 @@ pub trait Source: Send + Sync {
     }
 
     fn write_metrics(&self, _page: &mut TextEncoder) {}
+
+    /// Sees each status that this server has collected.
+    fn observe(&self, _status: &ClusterStatus) {}
 }
 
 pub struct Health {
@@ -146,11 +148,11 @@ impl Health {
         if checks.is_itemized {
             return status;
         }
-        status.hub = self
-            .sources
-            .lock()
-            .iter()
-            .find_map(|source| source.hub_link());
+        let sources = self.sources.lock().clone();
+        status.hub = sources.iter().find_map(|source| source.hub_link());
+        for source in sources {
+            source.observe(&status);
+        }
 
         let mut newest = self.newest.lock();
         newest.verdict = Some((coracle_object::clock::now().as_second(), status.well));

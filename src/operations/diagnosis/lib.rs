@@ -15,14 +15,16 @@
 //! 4. `pod`: why a pod does not work.
 //! 5. [`objects`]: why an object of another kind does not.
 //! 6. [`gather`]: reads the facts from the API.
-//! 7. [`cluster`]: checks everything.
-//! 8. [`why`], [`health`] and [`user_status`]: the reports for people, for monitoring, and for users with few rights.
+//! 7. [`history`]: reads what the nodes have recorded.
+//! 8. [`cluster`]: checks everything.
+//! 9. [`why`], [`health`] and [`user_status`]: the reports for people, for monitoring, and for users with few rights.
 
 pub mod cause;
 pub mod claims;
 pub mod cluster;
 pub mod gather;
 pub mod health;
+pub mod history;
 pub mod host_step;
 mod migration;
 pub mod objects;

@@ -6,7 +6,7 @@ use coracle_client::{Client, ClientError};
 use coracle_object::json_fields::boolean;
 use coracle_orders::plan::Right;
 use http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The answers for one request.
@@ -43,21 +43,30 @@ impl<'a> Rights<'a> {
         }
     }
 
-    async fn has(&mut self, right: &Right) -> Result<bool, ClientError> {
+    pub async fn has(&mut self, right: &Right) -> Result<bool, ClientError> {
         if let Some(is_allowed) = self.known.get(right) {
             return Ok(*is_allowed);
         }
 
+        let is_allowed = self.review("resourceAttributes", json!(right)).await?;
+        self.known.insert(right.clone(), is_allowed);
+        Ok(is_allowed)
+    }
+
+    /// For a path that is no resource.
+    pub async fn may_get_path(&self, path: &str) -> Result<bool, ClientError> {
+        let attributes = json!({"verb": "get", "path": path});
+        self.review("nonResourceAttributes", attributes).await
+    }
+
+    async fn review(&self, field: &str, attributes: Value) -> Result<bool, ClientError> {
         let user = self.user;
         let review = json!({"spec": {
-            "user": user.name, "groups": user.groups, "uid": user.uid, "extra": user.extra, "resourceAttributes": right,
+            "user": user.name, "groups": user.groups, "uid": user.uid, "extra": user.extra, field: attributes,
         }});
         let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
         let content = Some(("application/json", &review));
         let decision = self.client.send_value(Method::POST, path, content).await?;
-
-        let is_allowed = boolean(&decision, "/status/allowed");
-        self.known.insert(right.clone(), is_allowed);
-        Ok(is_allowed)
+        Ok(boolean(&decision, "/status/allowed"))
     }
 }

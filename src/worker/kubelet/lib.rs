@@ -17,7 +17,7 @@
 //! - [`inventory`]: the node's pods, static ones too, and their Events.
 //! - [`containers`]: cgroups, images, device plugins and probes.
 //! - `volumes`: creates, mounts and removes volumes, also those of storage drivers.
-//! - `resources`: statistics, admission, eviction, and the removal of images.
+//! - `resources`: statistics and their history, admission, eviction, and the removal of images.
 //! - `sync`: the pod manager, its workers, and the checks of the node's health.
 //! - `node` and `http`: the Node's status and Lease; the kubelet's own interface.
 
@@ -121,6 +121,7 @@ pub struct KubeletDeps {
     /// Frees some of the space that the node reserves for its store. Blocks.
     pub release_reserve: Arc<dyn Fn() + Send + Sync>,
     pub heartbeat: Heartbeat,
+    pub history: coracle_history::recorder::Recorder,
     /// Adds the metrics of the node's other parts to `/metrics`.
     pub node_metrics: fn(&mut TextEncoder),
     pub is_supported_binary: sync::manager::outdated::IsSupported,
@@ -263,7 +264,9 @@ impl Kubelet {
             config.node_name.clone(),
             dirs.clone(),
         ));
+        let history = resources::history::Sampler::new(parts.history, parts.runtime.clone());
         let ctx = Arc::new(Context {
+            history: Arc::new(history),
             is_metered: parts.heartbeat.interval.is_some(),
             node_metrics: parts.node_metrics,
             rewrite_secret: parts.rewrite_secret,
@@ -322,6 +325,12 @@ impl Kubelet {
         let router = http::router(ctx.clone(), pods.clone(), stats);
         let parts_client = parts.client.clone();
         let (power_status, following_power) = host::power_status::follow(std::path::Path::new("/"));
+        let sampling = ctx.history.clone().run(
+            pods.clone(),
+            csi.clone(),
+            config.pods_dir.clone(),
+            power_status.clone(),
+        );
         let node = node::status::run(
             parts.client,
             fixed,
@@ -367,7 +376,7 @@ impl Kubelet {
                     sync::host_changes::follow(&ctx),
                     following_power,
                     Box::pin(ctx.imported_images.run(&ctx.watched)),
-                    resources::stats::history::record(),
+                    Box::pin(sampling),
                     checking,
                     Box::pin(sync::manager::outdated::restart_all(
                         &ctx,

@@ -5,7 +5,7 @@ use super::coverage::{backup_report, read_backup_order};
 use super::faults::fault_problems;
 use super::node_reports::NodeReports;
 use super::nodes::{NodeFacts, node_problems, node_states, unregistered_problems};
-use super::reader::{each, read_objects};
+use super::reader::read_objects;
 use super::servers::{
     certificate_problems, expiring_certificates, first_expiry, server_problems,
     unfinished_rotation, upgrade_problem, upgrading_node,
@@ -15,9 +15,10 @@ use super::{
     sites,
 };
 use crate::cause::Cause;
-use crate::gather::fetch;
+use crate::gather::{each, fetch};
 use crate::problem::{Code, Problem, Severity};
 use coracle_client::{Client, ClientError};
+use coracle_history::event::Event;
 use coracle_object::json_fields::{FieldsMut, boolean, list, text};
 use coracle_records::maintenance::Maintenance;
 use futures::FutureExt;
@@ -47,8 +48,6 @@ pub struct Checks {
     pub network: bool,
     /// Nodes write to their disks.
     pub write: bool,
-    /// Nodes add their load of the last hour.
-    pub history: bool,
     /// No person has asked, so remote agents are spared.
     pub is_routine: bool,
     /// Every problem stands on its own: none is folded into its cause or silenced. Only those of other clusters are
@@ -244,6 +243,9 @@ pub async fn collect(
     );
     let faults = reports.parts("/containment", &mut problems);
     problems.extend(fault_problems(client, &faults).await);
+    let kills = reports.parts::<Vec<Event>>("/kills", &mut problems);
+    objects.kills.add_recorded(kills.into_values().flatten());
+    objects.kills.report(&mut objects.problems);
     problems.append(&mut objects.problems);
     if let Some(routing) = objects.routing {
         problems.extend(

@@ -1,7 +1,7 @@
 //! Why a claim has no backup, and the claims that the cluster's backups fail to cover. `backups` judges the schedules that exist.
 
-use super::reader::each;
 use crate::cause::Cause;
+use crate::gather::each;
 use crate::gather::fetch;
 use crate::problem::{Code, Problem, Severity};
 use coracle_client::{Client, ClientError, object_path};

@@ -1,9 +1,9 @@
 //! Objects that a manifest has created: those that somebody has deleted since, and those that have outlived it.
 
 use super::objects::name_of;
-use super::reader::each;
 use super::resources::{Discovery, Resource};
 use crate::cause::Cause;
+use crate::gather::each;
 use crate::problem::{Code, ObjectName, Problem, Severity};
 use coracle_client::{Client, ClientError};
 use coracle_manifests::kept::entry_of;

@@ -13,6 +13,7 @@ mod dns;
 mod failed_jobs;
 mod faults;
 mod imported_images;
+mod kills;
 mod maintenance;
 mod manifests;
 mod namespace;
@@ -207,8 +208,6 @@ pub struct NodeLoad {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub daily_writes: Option<DailyWrites>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub history: Option<LoadHistory>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub duties: Option<Vec<coracle_node_health::duties::DutyStatus>>,
 }
 
@@ -228,14 +227,6 @@ pub struct PodWrites {
     /// With its namespace.
     pub name: String,
     pub bytes: u64,
-}
-
-/// One value for each minute of the last hour, the oldest first.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct LoadHistory {
-    pub cpu_percent: Vec<u8>,
-    pub memory_percent: Vec<u8>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,6 +38,7 @@ pub async fn collect_namespace(client: &Client, name: &str) -> Result<ClusterSta
     );
     let mut found = server_problems(&Value::Null, has_quorum);
     found.extend(objects.problems);
+    objects.kills.report(&mut found);
     if let Some(routing) = objects.routing {
         let routes = routing.namespace_problems(client, name, now.as_second());
         found.extend(routes.boxed().await);

@@ -95,7 +95,6 @@ impl NodeReports {
             let mut query = vec![
                 ("write", checks.write.to_string()),
                 ("paths", true.to_string()),
-                ("history", checks.history.to_string()),
             ];
             query.extend((!checks.is_routine).then(|| ("duties", true.to_string())));
             let spared = spared.get(&*name);

@@ -1,11 +1,10 @@
 //! Assesses each pod, and keeps a summary for each workload.
 
+use super::kills::Kills;
 use super::nodes::is_ready;
 use super::objects::{assessed_cause, is_helm_test, name_of, progress};
 use super::{PodCounts, UnhealthyPod};
-use crate::cause::Cause;
 use crate::gather::gather;
-use crate::pod::containers::all_containers;
 use crate::pod::pod_facts::{PodFacts, ReferenceKind};
 use crate::pod::{diagnose, failing_pod, was_stopped};
 use crate::problem::{Code, FailingPod, ObjectName, Problem, Severity, controller, workload_of};
@@ -13,7 +12,6 @@ use coracle_client::Client;
 use coracle_client::reasons::scheduling::{Preemption, Unschedulable};
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{boolean, present, text};
-use coracle_object::time::unix_seconds;
 use coracle_object_status::{Assessment, Pods, State, assess};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const EXPLAINED_MAX: usize = 20;
 /// Pods that the status lists by name.
 const LISTED_MAX: usize = 500;
-/// For so long, a container that was killed for its memory is mentioned.
-const KILL_SHOWN_SECONDS: i64 = 3600;
 
 #[derive(Debug, Default)]
 pub struct PodSurvey {
@@ -35,7 +31,7 @@ pub struct PodSurvey {
     /// By workload. Pods that are being deleted also count for their Namespace.
     summaries: BTreeMap<ObjectName, Pods>,
     unhealthy: BTreeMap<ObjectName, Unhealthy>,
-    killed: BTreeMap<ObjectName, Cause>,
+    pub kills: Kills,
     /// Workloads with a pod that is being stopped, within its grace period.
     stopping: BTreeSet<ObjectName>,
     /// Namespaces in which a Job's pod is running.
@@ -105,6 +101,7 @@ impl PodSurvey {
             _ => self.counts.pending += 1,
         }
 
+        self.kills.add_pod(pod, now);
         let assessment = assess("Pod", pod, now);
         let workload = workload_of(pod);
         let is_owned = controller(pod).is_some();
@@ -141,10 +138,7 @@ impl PodSurvey {
         // A controller replaces a failed pod, and fails itself if that does not help. The pod of an ended Compose service stays.
         let is_replaced =
             is_owned && assessment.is_final && text(pod, "/status/phase") != "Running";
-        if assessment.is_current() {
-            self.killed
-                .extend(recent_kill(pod, now).map(|cause| (workload, cause)));
-        } else if !is_replaced {
+        if !assessment.is_current() && !is_replaced {
             self.add_unhealthy(workload, pod, assessment);
         }
     }
@@ -246,16 +240,6 @@ impl PodSurvey {
             }
             problems.push(problem);
         }
-
-        let killed = self.killed.iter();
-        problems.extend(killed.map(|(workload, cause)| {
-            Problem::new(
-                Code::ContainerOutOfMemory,
-                Severity::Watch,
-                workload.clone(),
-                cause.clone(),
-            )
-        }));
         problems
     }
 }
@@ -334,23 +318,6 @@ fn prerequisites(facts: &PodFacts) -> Vec<ObjectName> {
         );
     }
     objects
-}
-
-fn recent_kill(pod: &Value, now: i64) -> Option<Cause> {
-    let killed = all_containers(pod).into_iter().find(|container| {
-        container.last_exit().is_some_and(|end| {
-            let is_recent = |then| now - then < KILL_SHOWN_SECONDS;
-            text(end, "/reason") == "OOMKilled"
-                && unix_seconds(text(end, "/finishedAt")).is_some_and(is_recent)
-        })
-    })?;
-
-    let cause = Cause::new(format!(
-        "{} of pod {} ran out of memory in the last hour, and was restarted",
-        killed.description(),
-        text(pod, "/metadata/name")
-    ));
-    Some(cause.mend("raise its memory limit, or find out why it grows"))
 }
 
 #[cfg(test)]

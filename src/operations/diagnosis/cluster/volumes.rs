@@ -1,7 +1,7 @@
 //! The copies and backups of claims, for `coracle volume ls`, `why`, `doctor`, the console and metrics.
 
 use super::coverage::{NoBackup, Policy, Uncovered, uncovered_problem};
-use super::reader::each;
+use crate::gather::each;
 use crate::pod::storage::nodes_of_volume;
 use crate::problem::Problem;
 use coracle_client::{Client, ClientError, object_path};

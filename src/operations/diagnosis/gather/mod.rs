@@ -11,6 +11,8 @@ use coracle_object::json_fields::{boolean, list, present, text};
 use http::Method;
 use serde_json::Value;
 
+/// Objects per request, so that thousands of pods are never in memory at once.
+const PAGE: &str = "250";
 /// A limit on the requests for one pod.
 const REFERENCES_MAX: usize = 64;
 /// Pods among which a predecessor is looked for.
@@ -110,6 +112,24 @@ pub async fn fetch(
         uri = format!("{uri}{separator}{}", encoder.extend_pairs(query).finish());
     }
     client.send_value(Method::GET, &uri, None).await
+}
+
+/// Passes each object of a collection to `take`.
+pub async fn each(
+    client: &Client,
+    path: &str,
+    take: &mut (dyn FnMut(Value) + Send),
+) -> Result<(), ClientError> {
+    let mut query = vec![("limit", PAGE.to_owned())];
+    loop {
+        let page = fetch(client, path, &query).await?;
+        let after = text(&page, "/metadata/continue").to_owned();
+        items(page).into_iter().for_each(&mut *take);
+        if after.is_empty() {
+            return Ok(());
+        }
+        query = vec![("limit", PAGE.to_owned()), ("continue", after)];
+    }
 }
 
 /// The items of a list; empty if the answer is not a list.

@@ -130,9 +130,9 @@ coracle_node_health::codes! {
     /// - Fix: Change the service in its file, for example by a new variable. It then restarts once.
     /// - Section: Workloads
     ComposeServiceOutdated,
-    /// A container was killed for its memory in the last hour, and runs again.
+    /// A container was killed for its memory in the last day. Its pod may have been replaced since.
     /// - Severity: watch
-    /// - Fix: Raise its memory limit, or find the leak.
+    /// - Fix: Raise its memory limit, or find the leak with `coracle history`.
     /// - Section: Workloads
     ContainerOutOfMemory,
     /// A CronJob's run hangs, has not begun, or has failed and was deleted.

@@ -4,7 +4,8 @@ mod gather_object;
 mod ingress_notes;
 mod log_tail;
 
-use crate::cause::{Cause, report};
+use crate::cause::{Cause, report, sentence};
+use crate::history::{Exits, recorded_workload};
 use crate::objects::kinds::diagnosis_for;
 use crate::objects::object_facts::ObjectFacts;
 use crate::objects::{conditions, jobs};
@@ -12,6 +13,8 @@ use crate::pod::{diagnose, finished, pod_report};
 use crate::problem::{Code, ObjectName, Problem, Severity};
 use crate::{cluster, gather};
 use coracle_client::{Client, ClientError};
+use coracle_history::Workload;
+use coracle_history::query::Selection;
 use coracle_ingress_rules::gateway::Kind;
 use coracle_object::json_fields::text;
 use coracle_object_status::assess;
@@ -19,6 +22,14 @@ use coracle_object_status::conditions::can_judge;
 use coracle_object_status::kinds::is_known;
 
 const GATEWAYS_AND_ROUTES: [Kind; 3] = [Kind::Gateway, Kind::HttpRoute, Kind::GrpcRoute];
+const WORKLOADS: [&str; 6] = [
+    "CronJob",
+    "DaemonSet",
+    "Deployment",
+    "Job",
+    "ReplicaSet",
+    "StatefulSet",
+];
 
 pub enum Subject<'a> {
     Pod(&'a str),
@@ -72,7 +83,12 @@ pub async fn explain(
 }
 
 async fn explain_pod(session: &Session<'_>, name: &str) -> Result<Explanation, ClientError> {
-    let facts = gather::gather(session.client, session.namespace, name).await?;
+    let facts = match gather::gather(session.client, session.namespace, name).await {
+        Err(error) if error.is_not_found() => {
+            return explain_gone(session, name).await.ok_or(error);
+        }
+        facts => facts?,
+    };
     let mut causes = diagnose(&facts);
     let mut warnings = String::new();
     if causes.is_empty() && !finished(&facts) {
@@ -85,9 +101,28 @@ async fn explain_pod(session: &Session<'_>, name: &str) -> Result<Explanation, C
         let own = ObjectName::new("Pod", facts.namespace(), name);
         causes = as_in_status(session, &own, &case, &mut warnings).await?;
     }
-    let report =
-        pod_report(&facts, &causes) + &warnings + &log_tail::report(session.client, &facts).await;
+    let selection = Selection::of(&recorded_workload(&facts.pod));
+    let (log, exits) = futures::join!(
+        log_tail::report(session.client, &facts),
+        Exits::read(session.client, selection, None)
+    );
+    let report = pod_report(&facts, &causes) + &warnings + &log + &exits.paragraph;
     Ok(Explanation::Judged { report, causes })
+}
+
+/// `None`: the history has no exit of such a pod.
+async fn explain_gone(session: &Session<'_>, name: &str) -> Option<Explanation> {
+    let selection = Selection {
+        namespace: Some(session.namespace.to_owned()),
+        ..Selection::default()
+    };
+    let exits = Exits::read(session.client, selection, Some(name)).await;
+
+    let cause = Cause::new(format!("pod {name} does not exist any more"));
+    exits.has_any.then(|| Explanation::Judged {
+        report: format!("{}\n{}", sentence(&cause.problem), exits.paragraph),
+        causes: vec![cause],
+    })
 }
 
 async fn explain_object(
@@ -154,7 +189,11 @@ async fn explain_object(
     } else {
         case.headline(&causes)
     };
-    let report = report(&headline, &causes, notes) + &warnings;
+    let mut report = report(&headline, &causes, notes) + &warnings;
+    if is_built_in && WORKLOADS.contains(&kind) {
+        let selection = Selection::of(&Workload::from(&own));
+        report += &Exits::read(session.client, selection, None).await.paragraph;
+    }
     Ok(Explanation::Judged { report, causes })
 }
 

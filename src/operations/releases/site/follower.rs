@@ -106,7 +106,7 @@ impl Follower<'_> {
 
         let mut situation = self.situation().await?;
         let upgraded = *self.upgraded.borrow_and_update();
-        report::update(client, |status| {
+        report::update(self.site, |status| {
             report::describe(status, stored.state(), &situation.requests);
             status.site_key = SiteKey::from_bytes(stored.state().site_key)
                 .public()
@@ -236,7 +236,7 @@ impl Follower<'_> {
         };
         stored.update(observe).await?;
 
-        report::update(&self.site.client, |status| {
+        report::update(self.site, |status| {
             report::describe(status, stored.state(), requests);
             status.trusted_keys = verified.keys.iter().map(ToString::to_string).collect();
             status.older_target = stored.state().older_target(&verified.channel);
@@ -374,7 +374,7 @@ impl Follower<'_> {
         let is_well = error.is_none() && !self.has_supply_failed;
         let namespaces =
             holds::namespaces(&inventory::read(&self.site.client).await?.status.objects);
-        report::update(&self.site.client, |status| {
+        report::update(self.site, |status| {
             status.namespaces = namespaces;
             status.delay.take_if(|_| is_well);
         })
@@ -459,8 +459,7 @@ impl Follower<'_> {
         }
 
         let reason = DelayReason::of(error, number, self.settings);
-        if let Err(error) = report::update(&self.site.client, |status| reason.record(status)).await
-        {
+        if let Err(error) = report::update(self.site, |status| reason.record(status)).await {
             tracing::debug!("cannot write the status of releases: {error}");
         }
 

@@ -85,6 +85,7 @@ pub struct Site {
     /// Its user must be `system:coracle:releases`, the only one that the API lets write the state.
     pub client: Client,
     pub health: Arc<Health>,
+    pub history: coracle_history::recorder::Recorder,
     pub archives: Arc<ImageArchives>,
     pub upgrader: Arc<Upgrader>,
     pub routes: coracle_ingress::RouteTrials,

@@ -64,7 +64,7 @@ impl Preparation<'_> {
         let client = &self.site.client;
         let number = release.number;
         let working = || DelayReason::working(format!("is still fetching release {number}"));
-        report::update(client, |status| {
+        report::update(self.site, |status| {
             if status.delay.is_none() {
                 working().record(status);
             }
@@ -76,7 +76,7 @@ impl Preparation<'_> {
             if let Ok(result) = timeout(PROGRESS_AFTER, &mut fetching).await {
                 result?
             } else {
-                report::update(client, |status| working().record(status)).await?;
+                report::update(self.site, |status| working().record(status)).await?;
                 fetching.await?
             }
         };
@@ -354,7 +354,7 @@ impl Preparation<'_> {
                 return Ok(was_held);
             };
 
-            report::update(client, |status| {
+            report::update(self.site, |status| {
                 status.namespaces.clone_from(&namespaces);
                 DelayReason::held(number, &lease, self.settings).record(status);
             })

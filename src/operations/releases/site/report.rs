@@ -1,13 +1,15 @@
 //! Publishes the site's status for `coracle status`. It is written only when it changes.
 
+use super::Site;
 use super::error::SiteError;
 use super::settings::Settings;
 use super::state::{Retry, State, Verdict};
 use coracle_channel::index::IndexError;
 use coracle_channel::requests::Requests;
 use coracle_channel::site_objects::{CONFIG_MAPS, send};
-use coracle_client::{Client, ClientError};
+use coracle_client::ClientError;
 use coracle_diagnosis::cluster::release::{CONFIG_MAP, Delay, DelayKind, ReleaseStatus, Undone};
+use coracle_history::event::{ReleaseStage, What};
 use http::Method;
 use serde_json::json;
 
@@ -162,9 +164,10 @@ pub fn describe(status: &mut ReleaseStatus, state: &State, requests: &Requests) 
 }
 
 pub async fn update(
-    client: &Client,
+    site: &Site,
     change: impl FnOnce(&mut ReleaseStatus),
 ) -> Result<(), ClientError> {
+    let client = &site.client;
     let before = match ReleaseStatus::fetch(client).await {
         Err(ClientError::Decode(_)) => Some(ReleaseStatus::default()),
         found => found?,
@@ -182,7 +185,32 @@ pub async fn update(
     } else {
         (Method::POST, CONFIG_MAPS)
     };
-    send(client, method, path, &object).await.map(drop)
+    send(client, method, path, &object).await?;
+
+    for (number, stage) in new_stages(&before.unwrap_or_default(), &status) {
+        (site.history).add_event(site.history.now(), What::Release { number, stage });
+    }
+    Ok(())
+}
+
+/// What the history learns from a change of the status. It gets no reasons, which may quote a release's values.
+fn new_stages(before: &ReleaseStatus, now: &ReleaseStatus) -> Vec<(u64, ReleaseStage)> {
+    let stages = |status: &ReleaseStatus| {
+        let undone = status.undone.as_ref().map(|undone| {
+            let stage = if undone.is_refused {
+                ReleaseStage::Refused
+            } else {
+                ReleaseStage::Undone
+            };
+            (undone.number, stage)
+        });
+        let kept = status.running.map(|number| (number, ReleaseStage::Kept));
+        let trial = status.trying.map(|number| (number, ReleaseStage::Trial));
+        [undone, kept, trial].into_iter().flatten()
+    };
+    stages(now)
+        .filter(|stage| !stages(before).any(|known| known == *stage))
+        .collect()
 }
 
 #[cfg(test)]

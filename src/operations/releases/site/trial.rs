@@ -98,7 +98,7 @@ pub async fn run(
     stored.update(|state| state.finish(&plan)).await?;
 
     let requests = Requests::read(&site.client).await?;
-    report::update(&site.client, |status| {
+    report::update(site, |status| {
         report::describe(status, stored.state(), &requests);
         status.delay = None;
     })
@@ -142,7 +142,7 @@ impl Runner<'_> {
         evidence: &mut Evidence,
     ) -> Result<Verdict, SiteError> {
         let working = DelayReason::working(format!("is still trying release {}", release.number));
-        report::update(&self.site.client, |status| working.record(status)).await?;
+        report::update(self.site, |status| working.record(status)).await?;
         self.site.health.request_check();
 
         for overlap in Overlap::stages(self.plan) {

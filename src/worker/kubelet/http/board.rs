@@ -4,7 +4,7 @@ use super::stats::answer;
 use super::{Server, flag, query, value};
 use crate::host::board::{flash_devices, temperature};
 use crate::host::usage::filesystem;
-use crate::resources::stats::{daily_writes, history};
+use crate::resources::stats::daily_writes;
 use ::http::{Request, Response};
 use axum::body::Body;
 use axum::extract::State;
@@ -21,7 +21,7 @@ use tokio::time::timeout;
 const TRIAL_TIMEOUT: Duration = Duration::from_millis(4500);
 const GATEWAYS_MAX: usize = 8;
 
-/// `?probe=GATEWAY,…` tries the pods' network, `write=true` the disk, and `history=true` adds the load of the last hour.
+/// `?probe=GATEWAY,…` tries the pods' network, and `write=true` the disk.
 /// `kept=true` lists the copies of volumes that no record explains, and `paths=true` checks the paths to pods.
 /// `duties=true` lists the duties of the node.
 pub async fn report(State(server): State<Server>, request: Request<Body>) -> Response<Body> {
@@ -74,6 +74,7 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
         Some(volumes) if flag(&query, "kept") => Some(volumes.kept_copies().await),
         _ => None,
     };
+    let recorder = &server.ctx.history.recorder;
     let value = json!({
         "keptCopiesError": kept.as_ref().and_then(|kept| kept.as_ref().err()).map(ToString::to_string),
         "keptCopies": kept.and_then(Result::ok),
@@ -95,7 +96,7 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
         "metered": server.ctx.is_metered,
         "isDiskSlow": late_write.is_some(),
         "duties": flag(&query, "duties").then(coracle_node_health::duties::list),
-        "history": flag(&query, "history").then(history::read),
+        "kills": recorder.recent_kills(recorder.now()),
     });
     answer(value.to_string(), "application/json")
 }

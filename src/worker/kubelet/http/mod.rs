@@ -6,6 +6,7 @@
 mod board;
 mod claims;
 mod covered_files;
+mod history;
 mod host;
 mod host_logs;
 mod images;
@@ -84,6 +85,7 @@ pub fn router(ctx: Arc<Context>, pods: Arc<Pods>, stats: Arc<Stats>) -> Router {
         .route("/runningpods/", get(info::running_pods))
         .route("/configz", get(info::configuration))
         .route(coracle_records::host_step::PATH, post(host::perform))
+        .route(coracle_history::NODE_PATH, get(history::read))
         .route("/logs/", get(host_logs::serve))
         .route("/logs/{*path}", get(host_logs::serve))
         .route("/stats/summary", get(stats::stats_summary))

@@ -161,6 +161,8 @@ pub struct ContainerRecord {
     pub health: Option<HealthStatus>,
     /// Set if the run is being stopped because a probe failed.
     pub unhealthy: Option<Unhealthy>,
+    /// The newest run whose end the node's history knows.
+    pub recorded_attempt: Option<u32>,
     /// Only for a Compose service.
     pub service: Option<Box<ServiceState>>,
 }

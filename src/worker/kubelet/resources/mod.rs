@@ -3,5 +3,6 @@
 pub mod admit;
 pub mod eviction;
 pub mod gc;
+pub mod history;
 pub mod imported_images;
 pub mod stats;

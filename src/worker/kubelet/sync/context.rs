@@ -54,6 +54,7 @@ pub struct Context {
     /// Node pressure, which limits admission.
     pub pressure: watch::Receiver<resources::eviction::Pressure>,
     pub counters: Arc<resources::stats::counters::Counters>,
+    pub history: Arc<resources::history::Sampler>,
     pub images_dir: PathBuf,
     pub pods: Arc<inventory::Pods>,
     pub device_plugins: Arc<containers::device_plugins::DevicePlugins>,

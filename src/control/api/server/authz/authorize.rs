@@ -150,7 +150,10 @@ pub(crate) fn forbidden(user: &User, attributes: &Attributes, reason: &str) -> A
 /// Whether the admin API has each step of this request authorized for the user.
 fn acts_as_user(path: &str) -> bool {
     let name = path.strip_prefix("/coracle/").unwrap_or_default();
-    matches!(name.split('/').next(), Some("operations" | "apply"))
+    matches!(
+        name.split('/').next(),
+        Some("operations" | "apply" | "history")
+    )
 }
 
 /// The namespace or pod whose status the admin API is asked for.

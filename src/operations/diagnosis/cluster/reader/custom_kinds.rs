@@ -1,10 +1,11 @@
 //! Reads Manifests and custom resources.
 
-use super::{Reader, each};
+use super::Reader;
 use crate::cluster::manifests::Inventory;
 use crate::cluster::objects::is_ignored;
 use crate::cluster::resources::Resource;
 use crate::cluster::routing::{JUDGED_GATEWAY_KINDS, gateway_kind};
+use crate::gather::each;
 use crate::gather::fetch;
 use crate::problem::{ObjectName, Problem};
 use coracle_client::ClientError;

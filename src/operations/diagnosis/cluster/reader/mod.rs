@@ -6,6 +6,7 @@ mod workloads;
 use crate::claims::{claim_conditions, replicated_volume};
 use crate::cluster::compose::Projects;
 use crate::cluster::coverage::Policy;
+use crate::cluster::kills::Kills;
 use crate::cluster::manifests::Kept;
 use crate::cluster::objects::{
     claim_problem, failure, is_ignored, is_temporary, name_of, progress, scale_target,
@@ -16,7 +17,7 @@ use crate::cluster::runs::Runs;
 use crate::cluster::unhealthy_pods::PodSurvey;
 use crate::cluster::volumes::VolumeStates;
 use crate::cluster::{PodCounts, UnhealthyPod, replacements};
-use crate::gather::{events, fetch, items};
+use crate::gather::{each, events, fetch};
 use crate::objects::object_facts::ObjectFacts;
 use crate::problem::{Code, ObjectName, Problem, Severity, controller};
 use coracle_client::{Client, ClientError};
@@ -25,8 +26,6 @@ use coracle_object_status::{Context, State, assess_in};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Objects per request, so that thousands of pods are never in memory at once.
-const PAGE: &str = "250";
 /// Failed objects of one kind whose events are read.
 const EXPLAINED_MAX: usize = 20;
 const AUTOSCALERS: [&str; 3] = [
@@ -48,24 +47,6 @@ const OTHERS: [[&str; 3]; 6] = [
     ],
 ];
 
-/// Passes each object of a collection to `take`.
-pub async fn each(
-    client: &Client,
-    path: &str,
-    take: &mut (dyn FnMut(Value) + Send),
-) -> Result<(), ClientError> {
-    let mut query = vec![("limit", PAGE.to_owned())];
-    loop {
-        let page = fetch(client, path, &query).await?;
-        let after = text(&page, "/metadata/continue").to_owned();
-        items(page).into_iter().for_each(&mut *take);
-        if after.is_empty() {
-            return Ok(());
-        }
-        query = vec![("limit", PAGE.to_owned()), ("continue", after)];
-    }
-}
-
 /// What the objects show.
 pub struct Findings {
     pub problems: Vec<Problem>,
@@ -73,6 +54,7 @@ pub struct Findings {
     pub pods: PodCounts,
     pub unhealthy_pods: Vec<UnhealthyPod>,
     pub not_judged: Vec<String>,
+    pub kills: Kills,
     /// `None` if Services, pods or workloads could not be read.
     pub routing: Option<Routing>,
 }
@@ -189,8 +171,10 @@ impl<'a> Reader<'a> {
                 .is_none_or(|object| !self.ignored.contains(object))
         });
 
-        let pods = self.pods.unwrap_or_default();
+        let mut pods = self.pods.unwrap_or_default();
+        pods.kills.ignore(&self.ignored);
         Findings {
+            kills: pods.kills,
             problems: self.problems,
             volumes,
             pods: pods.counts,

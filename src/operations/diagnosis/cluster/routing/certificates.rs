@@ -6,7 +6,7 @@ use super::owner::Owner;
 use super::{APPLY_SECONDS, act_if, issuance};
 use crate::cause::Cause;
 use crate::cluster::objects::is_ignored;
-use crate::cluster::reader::each;
+use crate::gather::each;
 use crate::gather::fetch;
 use crate::problem::{Code, ObjectName, Problem, Severity};
 use coracle_client::{Client, ClientError, object_path};

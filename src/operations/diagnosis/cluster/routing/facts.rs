@@ -9,7 +9,7 @@ use super::service::{Labels, Service, labels_at, ungranted_port};
 use super::{last_edit, webhooks};
 use crate::cluster::nodes::is_ready;
 use crate::cluster::objects::name_of;
-use crate::cluster::reader::each;
+use crate::gather::each;
 use crate::gather::{events, fetch};
 use crate::problem::{ObjectName, Problem};
 use coracle_client::{Client, ClientError, object_path};

@@ -30,8 +30,8 @@ pub use owner::observed_name;
 pub use service::ungranted_port;
 
 use super::node_reports::NodeReports;
-use super::reader::each;
 use crate::cause::Cause;
+use crate::gather::each;
 use crate::problem::{Code, ObjectName, Problem, Severity};
 use coracle_client::{Client, object_path};
 use coracle_node_health::path_checks::Observation;

@@ -2,7 +2,7 @@
 //!
 //! Reads cgroups and /proc for `/stats/summary`, the metrics pages and the eviction manager.
 //!
-//! Except for `history`, files are read only on request, and requests within a second share one sample. Rates are differences between two
+//! Files are read only on request, and requests within a second share one sample. Rates are differences between two
 //! samples. Disks are measured one at a time, with a limit on the entries, and for at most a hundredth of the time.
 //! Parsing and arithmetic are pure.
 
@@ -11,7 +11,6 @@ pub mod claims;
 pub(crate) mod counters;
 pub mod daily_writes;
 pub mod disk_traffic;
-pub mod history;
 mod node_cpu;
 pub mod resource_page;
 mod sampler;

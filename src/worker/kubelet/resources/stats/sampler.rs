@@ -187,7 +187,7 @@ fn pod_usage(view: &PodView, runtime: &Runtime, reader: &mut CgroupReader) -> Op
     let meta = &pod.metadata;
     let below = resources::cgroup(pod);
     let cgroup = runtime.cgroup(&below);
-    let usage = reader.read(&cgroup)?;
+    let mut usage = reader.read(&cgroup)?;
     let uid = meta.uid.clone().unwrap_or_default();
     let pid = runtime.shim_pid(&uid)?;
     let on_host = pod.spec.as_ref().and_then(|s| s.host_network) == Some(true);
@@ -197,7 +197,7 @@ fn pod_usage(view: &PodView, runtime: &Runtime, reader: &mut CgroupReader) -> Op
         // The pod may have ended just now.
         network::of_pod(pid).unwrap_or_default()
     };
-    let containers = view
+    let containers: Vec<ContainerUsage> = view
         .containers
         .iter()
         .filter(|(_, container)| container.running && !container.id.is_empty())
@@ -213,6 +213,9 @@ fn pod_usage(view: &PodView, runtime: &Runtime, reader: &mut CgroupReader) -> Op
             })
         })
         .collect();
+    // With cgroup v1, the history resets the pod's own maximum.
+    let maxima = containers.iter().map(|it| it.usage.memory_max_bytes);
+    usage.memory_max_bytes = maxima.fold(usage.memory_max_bytes, u64::max);
     Some(PodUsage {
         uid,
         namespace: meta.namespace.clone().unwrap_or_default(),

@@ -12,6 +12,7 @@ mod disks;
 mod env_files;
 mod eviction;
 mod fs_group;
+mod history;
 pub mod hooks;
 mod image;
 mod logs;

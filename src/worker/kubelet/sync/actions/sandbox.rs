@@ -31,7 +31,11 @@ impl Worker {
             self.event(None, Kind::Normal, "SandboxChanged", message);
         }
         match self.setup_sandbox().await {
-            Ok(ip) => self.state.sandbox = Sandbox::Alive { ip },
+            Ok(ip) => {
+                self.state.sandbox = Sandbox::Alive { ip };
+                let view = crate::inventory::PodView::of(&self.pod, &self.state);
+                self.ctx.history.sandbox_created(&view);
+            }
             Err(message) => {
                 let failures = match self.state.sandbox {
                     Sandbox::Retry { failures, .. } => failures + 1,

@@ -159,6 +159,7 @@ impl Worker {
     }
 
     pub(crate) async fn remove_sandbox(&mut self) {
+        self.ctx.history.sandbox_removed(&self.uid);
         let removed = self.ctx.runtime.remove_sandbox(&self.uid).await;
         if let Err(error) = removed
             && !matches!(error, RuntimeError::NoSandbox(_))

@@ -206,6 +206,7 @@ impl Worker {
         let now_ms = crate::pod::clock::now_ms();
         let last = self.with_last_status().await;
         self.state = PodState::restore(&last, sandbox.as_ref(), ip.as_deref(), now_ms);
+        self.skip_earlier_exits();
         self.restore_started_images();
         self.restore_devices();
         self.restore_services();
@@ -380,6 +381,7 @@ impl Worker {
             self.collect_termination_messages();
             self.abort_orphaned_hooks();
         }
+        self.record_exits();
         self.observe_pauses();
         let ends = self.state.termination.is_some()
             || self.state.shutdown_deadline_ms.is_some()

@@ -2,8 +2,8 @@
 
 use super::JUDGED;
 use super::objects::{GatewayApi, KnownGateways};
-use crate::cluster::reader::each;
 use crate::cluster::resources::Discovery;
+use crate::gather::each;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_ingress_rules::gateway::{GROUP, Kind};
 

@@ -1,0 +1,115 @@
+//! Records when each problem begins and ends. The leader does that, and each server that has no leader.
+//!
+//! It takes every status that this server collects for somebody else, and checks by itself only when there was none.
+
+use coracle_diagnosis::cluster::{Checks, ClusterStatus};
+use coracle_diagnosis::health::{Health, PROBING, Source};
+use coracle_diagnosis::history::recorded_problems;
+use coracle_diagnosis::problem::Code;
+use coracle_history::recorder::Recorder;
+use coracle_host::ticks;
+use coracle_node_health::{host_problems, storage};
+use coracle_raft::{MembershipControl, Raft, Writer};
+use coracle_store::Store;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often the server looks into its own memory for a reason to check.
+const TICK: Duration = Duration::from_secs(20);
+/// The pause between checks while something changes. It doubles while nothing does.
+const PAUSE_MIN: Duration = Duration::from_mins(1);
+const PAUSE_MAX: Duration = Duration::from_mins(10);
+
+pub struct ProblemRecorder {
+    recorder: Recorder,
+    store: Store,
+    writer: Writer,
+    control: MembershipControl,
+    last: Mutex<LastCheck>,
+}
+
+#[derive(Clone, Copy)]
+struct LastCheck {
+    time: Instant,
+    /// Only a probe of the pod network shows the end of that.
+    has_cut_off_pods: bool,
+}
+
+impl Source for ProblemRecorder {
+    fn observe(&self, status: &ClusterStatus) {
+        if !self.is_responsible() {
+            return;
+        }
+
+        let mut problems = status.problems.iter();
+        *self.last.lock() = LastCheck {
+            time: Instant::now(),
+            has_cut_off_pods: problems.any(|problem| problem.code == Code::PodsCannotReachNodes),
+        };
+        let found = recorded_problems(&status.problems);
+        (self.recorder).set_problems(self.recorder.now(), found, status.complete);
+    }
+}
+
+impl ProblemRecorder {
+    pub fn new(recorder: Recorder, raft: &Raft) -> Arc<ProblemRecorder> {
+        Arc::new(ProblemRecorder {
+            recorder,
+            store: raft.store.clone(),
+            writer: raft.writer.clone(),
+            control: raft.control(),
+            last: Mutex::new(LastCheck {
+                time: Instant::now(),
+                has_cut_off_pods: false,
+            }),
+        })
+    }
+
+    fn is_responsible(&self) -> bool {
+        self.control.status().leads || !self.writer.has_leader()
+    }
+
+    /// Changes when this server has a reason to think that the status has.
+    fn signs(&self) -> impl PartialEq + use<> {
+        let members = self.control.status().members;
+        let silent = (members.iter()).filter(|member| member.silence.is_none_or(|it| it > TICK));
+        (
+            self.store.revision(),
+            self.writer.has_leader(),
+            silent.count(),
+            storage::report(),
+            host_problems::report(),
+        )
+    }
+
+    pub async fn run(self: Arc<Self>, health: Arc<Health>) {
+        let (mut known_signs, mut pause, mut probed) = (None, PAUSE_MIN, Instant::now());
+        loop {
+            ticks::sleep(TICK).await;
+            if !self.is_responsible() {
+                self.recorder.stop_observing();
+                known_signs = None;
+                continue;
+            }
+
+            let signs = Some(self.signs());
+            if signs != known_signs {
+                (known_signs, pause) = (signs, PAUSE_MIN);
+            }
+            let last = *self.last.lock();
+            // Half a tick makes up for the time that a check takes.
+            if last.time.elapsed() + TICK / 2 < pause {
+                continue;
+            }
+
+            let network = last.has_cut_off_pods || probed.elapsed() + TICK >= PAUSE_MAX;
+            if network {
+                probed = Instant::now();
+            }
+            Box::pin(health.status(Checks { network, ..PROBING })).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+}
