@@ -16,7 +16,7 @@ pub const GROUPS: [(&str, &str); 9] = [
     ),
     (
         "Troubleshooting",
-        "console ui logs events top exec attach port-forward cp debug ps net doctor report",
+        "history console ui logs events top exec attach port-forward cp debug ps net doctor report",
     ),
     (
         "Node",
@@ -35,7 +35,7 @@ pub const GROUPS: [(&str, &str); 9] = [
 ];
 
 /// The verb is the word after `coracle`. The manual of kubectl has the examples of its verbs.
-pub const EXAMPLES: [&str; 36] = [
+pub const EXAMPLES: [&str; 37] = [
     "coracle alerts set https://ntfy.example.com/shop",
     "coracle app update shop",
     "coracle audit -o json",
@@ -47,6 +47,7 @@ pub const EXAMPLES: [&str; 36] = [
     "sudo coracle demo --once",
     "sudo coracle doctor --fix",
     "coracle encryption rotate",
+    "coracle history shop --since friday",
     "coracle image import shop.tar",
     "sudo coracle join 192.168.1.10 --token TOKEN",
     "coracle kubeconfig --ssh pi@192.168.1.10 --save pi.yaml",

@@ -21,6 +21,7 @@ mod console;
 mod encryption;
 pub mod global_flags;
 pub mod help;
+mod history;
 mod image;
 mod interrupts;
 mod kubeconfig;

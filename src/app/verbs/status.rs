@@ -1,7 +1,9 @@
 //! `coracle status`: whether the cluster is well, and what needs somebody, on one screen and in plain words.
 
+use coracle_client::Client;
 use coracle_diagnosis::cluster::{ClusterStatus, NoBackup, NodeState, Progress, ask};
-use coracle_diagnosis::problem::Code;
+use coracle_diagnosis::history::last_lines_of;
+use coracle_diagnosis::problem::{Code, Problem};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table::render;
@@ -29,6 +31,8 @@ pub struct StatusArgs {
 const WRITING_NODES_MAX: usize = 3;
 const PROGRESS_LINES_MAX: usize = 5;
 const NOT_JUDGED_MAX: usize = 3;
+const KILLS_WITH_LINES_MAX: usize = 5;
+const LINES_MAX: usize = 3;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Moves the cursor to the top and clears the screen.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
@@ -46,7 +50,10 @@ pub async fn run(args: StatusArgs, client: ClientArgs) -> Outcome {
             Ok(status) if args.table.is_json() => {
                 print!("{}", document::json(&serde_json::to_value(status)?)?);
             }
-            Ok(status) => print!("{}", report(status, args.table.has_headers())),
+            Ok(status) => {
+                let lines = last_lines(&client, &status.problems, LINES_MAX).await;
+                print!("{}", report(status, &lines, args.table.has_headers()));
+            }
             // The server may be restarting.
             Err(error) if args.watch => eprintln!("error: {error}"),
             Err(_) => {}
@@ -104,7 +111,26 @@ fn in_progress(all: &[Progress]) -> String {
     out + "\n"
 }
 
-fn report(status: &ClusterStatus, headers: bool) -> String {
+/// For each problem, the last lines of the container that it names as killed. Most have none.
+pub async fn last_lines(client: &Client, problems: &[Problem], count: usize) -> Vec<String> {
+    let mut asked = 0;
+    let requests = problems.iter().map(|problem| {
+        let workload =
+            (problem.object.as_ref()).filter(|_| problem.code == Code::ContainerOutOfMemory);
+        asked += usize::from(workload.is_some());
+        let workload = workload.filter(|_| asked <= KILLS_WITH_LINES_MAX);
+        async move {
+            match workload {
+                Some(workload) => last_lines_of(client, &workload.into(), count).await,
+                None => String::new(),
+            }
+        }
+    });
+    futures::future::join_all(requests).await
+}
+
+/// `last_lines` has an entry for each problem.
+fn report(status: &ClusterStatus, last_lines: &[String], headers: bool) -> String {
     let act = status.urgent().count();
     let mut out = headline(status) + "\n\n";
     for (at, problem) in status.problems.iter().enumerate() {
@@ -119,6 +145,7 @@ fn report(status: &ClusterStatus, headers: bool) -> String {
             problem.status_line(),
             problem.next_step()
         );
+        out.extend(last_lines.get(at).map(String::as_str));
     }
     if !status.problems.is_empty() {
         out.push('\n');
@@ -336,6 +363,6 @@ mod tests {
             Worth watching:\n\n2. Node pi is hot: 81 °C. [node/pi]\n   $ coracle why\n\n\
             NODE     ROLE     STATE       MEMORY\npi       leader   ready       25%\ndrawer   agent    not ready   -\n\n\
             Pods: 3 running, 1 pending\nLast snapshot: 24h ago\nNot judged: a, b, c and 1 more, which `-o json` lists\n";
-        assert_eq!(report(&status, true), expected);
+        assert_eq!(report(&status, &[], true), expected);
     }
 }

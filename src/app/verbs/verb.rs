@@ -2,8 +2,9 @@
 
 use crate::command_line::client_verb;
 use crate::{
-    alerts, app, audit, backup, certs, completion, compose, console, encryption, image, kubeconfig,
-    local_node, node, operation, release, site, status, tls, token, ui, version, volume, why,
+    alerts, app, audit, backup, certs, completion, compose, console, encryption, history, image,
+    kubeconfig, local_node, node, operation, release, site, status, tls, token, ui, version,
+    volume, why,
 };
 use clap::{Command, Subcommand};
 use coracle_kubectl::connect::ClientArgs;
@@ -93,6 +94,8 @@ pub enum Verb {
     Ui(ui::UiArgs),
     /// Explain why a pod, workload, volume claim or namespace is not healthy, and how to fix it.
     Why(why::WhyArgs),
+    /// Show what happened in the last month: usage, exits, problems, boots and releases.
+    History(history::HistoryArgs),
     /// Print a link, also as a QR code, that opens the cluster's web pages on a phone.
     Console(console::ConsoleArgs),
     /// Debug a pod or a node with a new container.
@@ -183,6 +186,7 @@ impl Verb {
             Verb::Status(args) => client_verb(status::run(args, client)),
             Verb::Ui(args) => ui::run(args, client),
             Verb::Why(args) => client_verb(why::run(args, client)),
+            Verb::History(args) => client_verb(history::run(args, client)),
             Verb::Console(args) => client_verb(console::run(args, client)),
             Verb::Debug(args) => client_verb(debug::run(*args, client)),
             Verb::Events(args) => client_verb(events::run(args, client)),

@@ -8,7 +8,6 @@ use coracle_diagnosis::cause::report;
 use coracle_diagnosis::cluster;
 use coracle_diagnosis::cluster::silences::known_code;
 use coracle_diagnosis::objects::object_facts::ObjectFacts;
-use coracle_diagnosis::problem::Problem;
 use coracle_diagnosis::why::{Collection, Explanation, Subject, explain};
 use coracle_hub_api::overview::{LiveState, problems};
 use coracle_kubectl::connect::{ClientArgs, Session};
@@ -98,7 +97,9 @@ async fn explain_problems(
         return Ok(ExitCode::SUCCESS);
     }
 
-    let details: Vec<String> = problems.iter().map(Problem::details).collect();
+    let lines = crate::status::last_lines(&session.client, &problems, usize::MAX).await;
+    let details = (problems.iter().zip(lines)).map(|(problem, lines)| problem.details() + &lines);
+    let details: Vec<String> = details.collect();
     print!("{}", details.join("\n"));
     Ok(ExitCode::FAILURE)
 }

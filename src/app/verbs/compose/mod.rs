@@ -25,7 +25,7 @@ mod images;
 mod import;
 mod lifecycle;
 mod list;
-mod log_time;
+pub(crate) mod log_time;
 mod logs;
 mod node_images;
 mod nodes;
