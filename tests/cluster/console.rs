@@ -4,6 +4,7 @@ mod applications;
 pub mod browser;
 mod controls;
 mod gateway;
+mod history;
 mod input;
 mod interruptions;
 mod judgement;
@@ -356,13 +357,11 @@ fn a_desk_shows_seven_problems_and_tables() {
         browser.evaluate(&format!("document.querySelectorAll('{selector}').length"))
     };
     assert_eq!(
-        [
-            count(".problems > details.act"),
-            count("tbody tr"),
-            count("tbody .graph path")
-        ],
-        [7, 3, 6]
+        [count(".problems > details.act"), count("tbody tr")],
+        [7, 3]
     );
+    // The history comes after the status.
+    assert!(eventually(|| seen(count("tbody .graph")) == 6));
     // What there is to watch depends on the host, such as its disk being nearly full.
     let fits = "document.querySelectorAll('.problems > .watch').forEach((line) => (line.style.display = 'none')); \
         document.documentElement.scrollHeight <= innerHeight && document.documentElement.scrollWidth <= innerWidth";

@@ -1,5 +1,6 @@
 //! The pages of a hub, with one real site that has no webhook.
 
+use super::history::a_kill_shows_at_the_site_and_through_the_hub;
 use super::{Browser, MARKUP};
 use crate::common::host::require_programs;
 use crate::common::{coracle, eventually, run, seen};
@@ -54,6 +55,7 @@ pub fn a_hub_shows_approves_and_revokes_sites() {
     the_pages_open_for_a_site(&browser, &lab, site);
     a_site_viewer_lands_on_the_sites(&browser, &lab);
     a_viewer_sorts_and_searches(&browser, &lab);
+    a_kill_shows_at_the_site_and_through_the_hub(&browser, hub, &lab.nodes[site]);
 
     browser.open(hub.coracle(&["console", "--admin"]).must().stdout.trim());
     browser.press("Sites");

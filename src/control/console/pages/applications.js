@@ -4,6 +4,7 @@ import { may } from './api.js';
 import { followApplication } from './application_actions.js';
 import { h } from './dom.js';
 import { bytes, compare } from './format.js';
+import { historySection } from './history.js';
 import { linkToKind, pathOf, resourceOf } from './kinds.js';
 import { byName, emptyText, filterBar, followKind, namespace as chosenNamespace } from './lists.js';
 import { applicationLog, logLink } from './log.js';
@@ -78,6 +79,7 @@ export function application(page) {
   followLoads(page, namespace);
   may('patch', 'apps', 'deployments', namespace).then((allowed) => ((page.state.mayChange = allowed), page.update()));
   const operations = followApplication(page, namespace);
+  const history = historySection(page, { namespace });
 
   const podsOf = (workload) => selectPods(workload, collections.Pod.all).filter((pod) => !isFinished(pod));
 
@@ -110,6 +112,7 @@ export function application(page) {
         !failed && emptyText(collections.Deployment, !isEmpty)),
       claims.length > 0 && section(t.backups, facts(claims.map(({ metadata }) => [metadata.name, lastBackupOf(metadata, status)]))),
       listed.length > 0 && h('p', { class: 'quiet', key: 'source' }, prose(sourceOf(listed))),
+      history(),
     ];
   };
 }

@@ -184,7 +184,7 @@ export function nodes(page) {
   const describe = (node) => describeNode(node, followed.status);
   const list = kindRows(page, collection, describe, {
     columns: [
-      column(t.role, (node) => loadOf(node) && roles(loadOf(node))), ...nodeColumns(loadOf),
+      column(t.role, (node) => loadOf(node) && roles(loadOf(node))), ...nodeColumns(page, loadOf),
       column(t.temperature, (node) => loadOf(node)?.temperatureCelsius, (node, degrees) => degrees !== undefined && `${Math.round(degrees)} °C`),
       column(t.address, (node) => node.status.addresses?.[0]?.address), column(t.details, (node) => describe(node).detail),
     ],

@@ -4,6 +4,7 @@ import { cordon } from './actions.js';
 import { may } from './api.js';
 import { h } from './dom.js';
 import { bytes, quantity } from './format.js';
+import { historySection } from './history.js';
 import { pathOf, resourceOf } from './kinds.js';
 import { podRows } from './lists.js';
 import { followMaintenance } from './maintenance.js';
@@ -19,6 +20,7 @@ export function nodeDetails(page, { name }) {
   const rights = {};
   const followed = followStatus(page);
   const maintenance = followMaintenance(page, name);
+  const history = historySection(page, { node: name });
   may('patch', '', 'nodes').then((allowed) => ((rights.patch = allowed), page.update()));
   return (node) => {
     const { spec, status } = node;
@@ -40,6 +42,7 @@ export function nodeDetails(page, { name }) {
           [t.version, info.kubeletVersion], ['Linux', `${info.osImage ?? ''} ${info.kernelVersion ?? ''}`],
         ]),
         section(t.pods, list()),
+        history(),
       ],
     };
   };

@@ -2,10 +2,13 @@
 
 import { h } from './dom.js';
 import { bytes } from './format.js';
-import { graph } from './graph.js';
+import { graph, seriesOf } from './graph.js';
+import { followHistory } from './history_source.js';
 import { gauge } from './parts.js';
 import { column } from './table.js';
 import { texts as t } from './texts.js';
+
+const HOUR_SECONDS = 3600;
 
 export function roles(load) {
   if (load.witness) return t.roles.witness;
@@ -23,14 +26,21 @@ export function figures(load) {
     load.temperatureCelsius !== undefined && h('p', { key: 'heat' }, `${t.temperature} ${Math.round(load.temperatureCelsius)} °C`));
 }
 
-/** The load as columns of a table. `loadOf` finds it for a node. */
-export function nodeColumns(loadOf) {
-  const percent = (used, all) => (all ? Math.round((100 * used) / all) : undefined);
-  const trend = (name, series, read) => column(name, (node) => read(loadOf(node) ?? {}), (node, value) =>
-    value !== undefined && h('span', { class: 'trend' }, series && graph([...(loadOf(node).history?.[series] ?? []), value], t.lastHour, 100), `${value} %`));
+const percent = (used, all) => (all && used != null ? Math.round((100 * used) / all) : undefined);
+
+/** The load as columns of a table. `loadOf` finds it for a node. Only a cell that is drawn asks for the last hour. */
+export function nodeColumns(page, loadOf) {
+  const read = followHistory(page);
+  const lastHour = ({ metadata }, readPast) => {
+    const { history } = read({ period: HOUR_SECONDS });
+    const points = history?.nodes.find(({ name }) => name === metadata.name)?.points ?? [];
+    return history && graph({ mean: seriesOf(points, readPast) }, { slots: history.slots, top: 100, label: t.lastHour });
+  };
+  const trend = (name, readNow, readPast) => column(name, (node) => readNow(loadOf(node) ?? {}), (node, value) =>
+    value !== undefined && h('span', { class: 'trend' }, readPast && lastHour(node, readPast), `${value} %`));
   return [
-    trend(t.processor, 'cpuPercent', (load) => load.cpuPercent),
-    trend(t.memory, 'memoryPercent', (load) => percent(load.memoryUsedBytes, load.memoryBytes)),
-    trend(t.disk, undefined, (load) => percent(load.diskUsedBytes, load.diskBytes)),
+    trend(t.processor, (load) => load.cpuPercent, (point) => percent(point.cpuMeanMicrocores, point.cpuLimitMicrocores)),
+    trend(t.memory, (load) => percent(load.memoryUsedBytes, load.memoryBytes), (point) => percent(point.memoryMeanBytes, point.memoryLimitBytes)),
+    trend(t.disk, (load) => percent(load.diskUsedBytes, load.diskBytes)),
   ];
 }

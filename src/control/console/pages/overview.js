@@ -51,6 +51,7 @@ export function overview(page) {
 
   const loadOf = ({ metadata }) => view.status?.nodes.find((one) => one.name === metadata.name);
   const describe = (node) => describeNode(node, view.status);
+  const loadColumns = nodeColumns(page, loadOf);
 
   const phone = (urgent, others) => {
     const cards = (problems) => problems.slice(0, PROBLEMS_SHOWN).map((problem) => card(problem, mends.get(keyOf(problem))));
@@ -63,7 +64,7 @@ export function overview(page) {
   };
 
   const desk = (problems) => {
-    const columns = columnsOf(nodes, describe, nodeColumns(loadOf)).slice(0, -1);
+    const columns = columnsOf(nodes, describe, loadColumns).slice(0, -1);
     const { sort } = page.state;
     const all = sorted(nodes.all.sort(byName), columns, sort);
     return h('div', { class: 'desk', key: 'desk' },

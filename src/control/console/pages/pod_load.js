@@ -43,11 +43,16 @@ export function followLoads(page, namespace, isShown = () => true) {
 
 export const loadOf = (pod) => loads.get(idOf(pod));
 
+function lastHour(values) {
+  const mean = values.map((value, index) => ({ slot: SAMPLES_MAX - values.length + index, value }));
+  return graph({ mean }, { slots: SAMPLES_MAX, top: Math.max(...values), label: t.lastHour });
+}
+
 export function loadColumns(page, namespace) {
   followLoads(page, namespace, isWide);
   return [
     column(t.processor, (pod) => loadOf(pod)?.cpu, (pod, cpu) =>
-      cpu !== undefined && h('span', { class: 'trend' }, graph(loadOf(pod).history, t.lastHour), `${Math.round(cpu * 1000)}m`)),
+      cpu !== undefined && h('span', { class: 'trend' }, lastHour(loadOf(pod).history), `${Math.round(cpu * 1000)}m`)),
     column(t.memory, (pod) => loadOf(pod)?.memory, (pod, memory) => memory !== undefined && bytes(memory)),
   ];
 }

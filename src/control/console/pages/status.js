@@ -3,7 +3,6 @@
 import { get } from './api.js';
 import { age } from './format.js';
 import { wasStopped } from './origin.js';
-import { isWide } from './parts.js';
 import { poll } from './poll.js';
 import { namespaceOfSession } from './session.js';
 import { texts as t } from './texts.js';
@@ -30,7 +29,7 @@ async function readProblems(path, signal) {
 export async function readStatus(namespace, signal) {
   if (namespaceOfSession()) return readProblems(pathIn(namespaceOfSession()), signal);
   try {
-    return await readProblems(`${PATH}?history=${isWide()}`, signal);
+    return await readProblems(PATH, signal);
   } catch (error) {
     if (error.code === 403 && namespace) return readProblems(pathIn(namespace), signal);
     throw error;
