@@ -172,6 +172,10 @@ fn deadlines_and_tokens_outlast_jumps_of_the_only_server() {
         );
         assert!(token() == renewed, "the token is renewed without a pause");
     }
+
+    // The jumps came in the first hour after the boot, so the record has moved with them.
+    let history = server.coracle(&["history", "--since=10m"]).must();
+    history.must_say("jumped back by 2y").must_say("begins");
 }
 
 fn a_site_returns_after_its_certificates_have_expired() {

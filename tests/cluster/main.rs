@@ -28,6 +28,7 @@ mod containment;
 mod data_moves;
 mod failures;
 mod health;
+mod history;
 mod hostile;
 mod hosts;
 mod hub;
@@ -98,6 +99,7 @@ fn main() -> std::process::ExitCode {
         alerts,
         api_routes,
         cards,
+        history,
         identities,
         hosts,
         hub,

@@ -153,6 +153,10 @@ fn a_release_is_kept_when_it_works_and_only_then() {
 
     build("true 2", "true", 600);
     await_field(&lab.nodes[0], "/running", 2);
+    (lab.nodes[1].coracle(&["history"]))
+        .must_say("The trial of release 1 began.")
+        .must_say("Release 1 was undone.")
+        .must_say("Release 2 was kept.");
     for node in &lab.nodes {
         await_shop(node, "signed true 2");
     }
