@@ -149,7 +149,7 @@ fn deadlines_and_tokens_outlast_jumps_of_the_only_server() {
     };
     let status = of_pod(".status");
 
-    for seconds in [2 * YEAR, -2 * HOUR] {
+    for (seconds, jump) in [(2 * YEAR, "jumped ahead by"), (-2 * HOUR, "jumped back by")] {
         let before = token();
         shift_clock(server, seconds);
         await_cluster_time(server, seconds);
@@ -171,11 +171,11 @@ fn deadlines_and_tokens_outlast_jumps_of_the_only_server() {
             ""
         );
         assert!(token() == renewed, "the token is renewed without a pause");
-    }
 
-    // The jumps came in the first hour after the boot, so the record has moved with them.
-    let history = server.coracle(&["history", "--since=10m"]).must();
-    history.must_say("jumped back by 2y").must_say("begins");
+        // This is the first hour after the boot, so the record moves with the clock.
+        let history = server.coracle(&["history", "--since=10m"]);
+        history.must_say(jump).must_say("begins");
+    }
 }
 
 fn a_site_returns_after_its_certificates_have_expired() {

@@ -180,7 +180,13 @@ fn a_power_cut_and_a_damaged_file_cost_only_usage(lab: &mut Lab, receiver: &Rece
     lab.nodes[1].kill_hard();
     power_off(&lab.nodes[1]);
     let agent = lab.nodes[1].name.clone();
-    run(&lab.nodes[0], "history shop").must_say(&format!("The history of node {agent} is missing"));
+    let partial = run(&lab.nodes[0], "history shop");
+    let note = format!("The history of node {agent} is missing");
+    assert!(
+        !partial.ok && partial.stdout.contains(&note),
+        "{}",
+        partial.stdout
+    );
     assert!(eventually(
         || seen(receiver.states()).contains(&"firing".to_owned())
     ));

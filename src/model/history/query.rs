@@ -13,7 +13,7 @@ pub const POINTS_MAX: i64 = 200;
 /// For one node or one workload: each hour of the month.
 pub const SINGLE_POINTS_MAX: i64 = PERIOD_MAX / HOUR;
 /// Each is a multiple of the record's resolution for its periods, and divides a day.
-const STEP_MINUTES: [i64; 10] = [1, 15, 30, 60, 120, 180, 240, 360, 720, 1440];
+const STEP_MINUTES: [i64; 11] = [1, 3, 15, 30, 60, 120, 180, 240, 360, 720, 1440];
 
 /// Which part of the cluster is meant.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use crate::event::Event;
 use crate::query::{NodeQuery, SINGLE_POINTS_MAX};
-use crate::usage::{Add, Board, Usage};
+use crate::usage::{Add, Board, SAMPLE_SECONDS, Usage};
 use crate::{Workload, timestamp};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -105,6 +105,25 @@ impl<T: Add> Series<T> {
 }
 
 impl Report {
+    /// Ends the report before its last slot, if the nodes may not have sampled that yet. It would look like a gap.
+    pub fn drop_young_slot(&mut self) {
+        let until = self.until.as_second();
+        let age = (until - self.since.as_second()) % self.step_seconds.max(1);
+        let start = timestamp(until - age);
+        let has_event = self.events.iter().any(|event| event.time >= start);
+        if age > SAMPLE_SECONDS + 2 || has_event || start == self.since {
+            return;
+        }
+
+        self.until = timestamp(start.as_second() - 1);
+        for node in &mut self.nodes {
+            node.series.points.pop_if(|point| point.time == start);
+        }
+        for workload in &mut self.workloads {
+            workload.series.points.pop_if(|point| point.time == start);
+        }
+    }
+
     /// A value for each slot. `None` is a gap.
     pub fn slots<'a, T>(&self, series: &'a Series<T>) -> Vec<Option<&'a T>> {
         let starts = (self.since.as_second()..=self.until.as_second())

@@ -4,6 +4,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::num::NonZeroU32;
 
+/// Three samples a minute keep a program's own period of a minute from deciding its mean.
+pub const SAMPLE_SECONDS: i64 = 20;
+
 /// A size of up to 4 TiB in four bytes. 0 means unknown or none. JSON has bytes, or `null`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kib(pub u32);

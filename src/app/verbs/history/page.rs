@@ -11,6 +11,7 @@ use coracle_kubectl::print::table::render as render_table;
 use coracle_object::time::human_duration;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::num::NonZeroU32;
 
@@ -283,10 +284,13 @@ impl Page<'_> {
         let events = &self.report.events;
         let hidden = events.len().saturating_sub(EVENTS_MAX);
         let mut out = match hidden {
-            _ if events.is_empty() => "No event was recorded.\n".to_owned(),
+            _ if events.is_empty() && self.report.missing.is_empty() => {
+                "No event was recorded.\n".to_owned()
+            }
             0 => String::new(),
             count => format!("`-o json` has {count} earlier events.\n"),
         };
+        let mut previous_lines = BTreeMap::new();
         for event in events.iter().skip(hidden) {
             let _ = writeln!(
                 out,
@@ -295,7 +299,12 @@ impl Page<'_> {
                 event.summary,
                 self.gap_before(event)
             );
-            out.extend(event.exit().map(|exit| quoted_lines(exit, lines_max)));
+            // A crash loop prints the same each time.
+            if let Some(exit) = event.exit()
+                && previous_lines.insert(&exit.workload, &exit.last_lines) != Some(&exit.last_lines)
+            {
+                out.push_str(&quoted_lines(exit, lines_max));
+            }
         }
         out
     }

@@ -6,7 +6,7 @@
 use coracle_history::event::{Exit, ExitReason, Problem, ProblemState, What, last_lines};
 use coracle_history::query::{DAY, HOUR, Query};
 use coracle_history::recorder::{Recorder, Settings};
-use coracle_history::usage::{Board, Kib, Usage};
+use coracle_history::usage::{Board, Kib, SAMPLE_SECONDS, Usage};
 use coracle_history::{Workload, timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 const DAYS: i64 = 33;
-const SAMPLE_SECONDS: i64 = 20;
 const WORKLOADS: u32 = 40;
 const JOBS_A_MONTH: i64 = 10_000;
 

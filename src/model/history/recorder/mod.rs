@@ -180,7 +180,7 @@ impl Recorder {
     pub fn now(&self) -> Timestamp {
         let mut state = self.0.state.lock();
         let (offset_ms, now) = (clock::offset_ms(), clock::now());
-        let seconds = (offset_ms - state.clock_offset_ms) / 1000;
+        let seconds = (offset_ms - state.clock_offset_ms + 500).div_euclid(1000);
         if seconds.abs() >= CLOCK_STEP_SECONDS_MIN {
             state.clock_offset_ms = offset_ms;
             state.follow_clock(now, seconds);

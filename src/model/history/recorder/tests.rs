@@ -520,7 +520,8 @@ fn a_reader_joins_a_moved_pod_and_the_problem_of_two_leaders() {
     let mut merged = ReportBuilder::new(query.clone());
     merged.add_report("pi-2", second.recorder.read(query.clone()));
     merged.add_report("pi-1", first.recorder.read(query));
-    let report = merged.finish();
+    let mut report = merged.finish();
+    report.drop_young_slot();
 
     let [usage] = report.workloads.as_slice() else {
         panic!("{report:?}");
@@ -529,7 +530,7 @@ fn a_reader_joins_a_moved_pod_and_the_problem_of_two_leaders() {
     let chart: String = slots
         .map(|slot| if slot.is_some() { '#' } else { '.' })
         .collect();
-    assert_eq!(chart, "##########....................##########.");
+    assert_eq!(chart, "##########....................##########");
     assert_eq!(Vec::from_iter(&usage.nodes), ["pi-1", "pi-2"]);
     assert_eq!(problem_summaries(&report), ["It ended after 15m (Code)."]);
 }

@@ -97,8 +97,11 @@ pub async fn last_lines_of(client: &Client, workload: &Workload, count: usize) -
         points: 0,
     };
     match ask(client, &query).await {
-        Ok(report) => (report.events.iter().rev().find_map(Event::kill))
-            .map_or_default(|exit| quoted_lines(exit, count)),
+        Ok(report) => {
+            let kill = report.events.iter().rev().find_map(Event::kill);
+            let kill = kill.filter(|exit| !exit.last_lines.is_empty());
+            kill.map_or_default(|exit| format!("   Its last lines:\n{}", quoted_lines(exit, count)))
+        }
         Err(error) if is_refused(&error) => String::new(),
         Err(error) => format!("   Its last lines cannot be read: {error}\n"),
     }

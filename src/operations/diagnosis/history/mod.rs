@@ -85,7 +85,9 @@ pub async fn ask_nodes(client: &Client, query: NodeQuery) -> Result<Option<Repor
         };
         report.add_missing(&node, reason);
     }
-    Ok(Some(report.finish()))
+    let mut report = report.finish();
+    report.drop_young_slot();
+    Ok(Some(report))
 }
 
 /// The problems of a status as the history keeps them: without reasons, which quote programs. Kills are there already, as exits.

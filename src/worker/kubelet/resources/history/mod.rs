@@ -14,7 +14,7 @@ use crate::volumes::csi::Csi;
 use claims::ClaimSizes;
 use coracle_history::Workload;
 use coracle_history::recorder::Recorder;
-use coracle_history::usage::{Board, BoardState, Kib, Usage};
+use coracle_history::usage::{Board, BoardState, Kib, SAMPLE_SECONDS, Usage};
 use coracle_host::ticks;
 use coracle_runtime::{CgroupReader, MemoryPeak, Runtime};
 use meter::{Limits, Meter, Reading};
@@ -25,8 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Three samples a minute keep a program's own period of a minute from deciding its mean.
-const INTERVAL: Duration = Duration::from_secs(20);
+const INTERVAL: Duration = Duration::from_secs(SAMPLE_SECONDS.unsigned_abs());
 
 pub struct Sampler {
     pub recorder: Recorder,
