@@ -1,9 +1,8 @@
 //! `coracle status`: whether the cluster is well, and what needs somebody, on one screen and in plain words.
 
-use coracle_client::Client;
 use coracle_diagnosis::cluster::{ClusterStatus, NoBackup, NodeState, Progress, ask};
-use coracle_diagnosis::history::last_lines_of;
-use coracle_diagnosis::problem::{Code, Problem};
+use coracle_diagnosis::history::last_lines;
+use coracle_diagnosis::problem::Code;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table::render;
@@ -31,7 +30,6 @@ pub struct StatusArgs {
 const WRITING_NODES_MAX: usize = 3;
 const PROGRESS_LINES_MAX: usize = 5;
 const NOT_JUDGED_MAX: usize = 3;
-const KILLS_WITH_LINES_MAX: usize = 5;
 const LINES_MAX: usize = 3;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Moves the cursor to the top and clears the screen.
@@ -109,24 +107,6 @@ fn in_progress(all: &[Progress]) -> String {
         let _ = writeln!(out, "   and {} more", all.len() - PROGRESS_LINES_MAX);
     }
     out + "\n"
-}
-
-/// For each problem, the last lines of the container that it names as killed. Most have none.
-pub async fn last_lines(client: &Client, problems: &[Problem], count: usize) -> Vec<String> {
-    let mut asked = 0;
-    let requests = problems.iter().map(|problem| {
-        let workload =
-            (problem.object.as_ref()).filter(|_| problem.code == Code::ContainerOutOfMemory);
-        asked += usize::from(workload.is_some());
-        let workload = workload.filter(|_| asked <= KILLS_WITH_LINES_MAX);
-        async move {
-            match workload {
-                Some(workload) => last_lines_of(client, &workload.into(), count).await,
-                None => String::new(),
-            }
-        }
-    });
-    futures::future::join_all(requests).await
 }
 
 /// `last_lines` has an entry for each problem.

@@ -7,6 +7,7 @@ use anyhow::Context;
 use coracle_diagnosis::cause::report;
 use coracle_diagnosis::cluster;
 use coracle_diagnosis::cluster::silences::known_code;
+use coracle_diagnosis::history::last_lines;
 use coracle_diagnosis::objects::object_facts::ObjectFacts;
 use coracle_diagnosis::why::{Collection, Explanation, Subject, explain};
 use coracle_hub_api::overview::{LiveState, problems};
@@ -97,7 +98,7 @@ async fn explain_problems(
         return Ok(ExitCode::SUCCESS);
     }
 
-    let lines = crate::status::last_lines(&session.client, &problems, usize::MAX).await;
+    let lines = last_lines(&session.client, &problems, usize::MAX).await;
     let details = (problems.iter().zip(lines)).map(|(problem, lines)| problem.details() + &lines);
     let details: Vec<String> = details.collect();
     print!("{}", details.join("\n"));

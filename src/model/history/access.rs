@@ -116,7 +116,7 @@ mod tests {
         lab.add(exit(&web, "line-of-web"));
         lab.add(exit(&vault, "line-of-vault"));
         let problems = vec![problem("WebCode", &web), problem("VaultCode", &vault)];
-        lab.recorder.set_problems(lab.time(), problems, true);
+        lab.recorder.set_problems(lab.time(), problems, &|_| true);
 
         let mut report = lab.read("");
         access.restrict(&Query::parse(query).unwrap().selection, &mut report);

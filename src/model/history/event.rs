@@ -83,9 +83,11 @@ pub enum ReleaseStage {
     Kept,
     Undone,
     Refused,
+    #[serde(other)]
+    Other,
 }
 
-/// A container has ended although nobody had asked for it, and not with the code 0.
+/// A container has failed, or was killed or stopped for a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Exit {

@@ -34,6 +34,7 @@ impl Event {
                 ReleaseStage::Kept => format!("Release {number} was kept."),
                 ReleaseStage::Undone => format!("Release {number} was undone."),
                 ReleaseStage::Refused => format!("Release {number} was refused."),
+                ReleaseStage::Other => format!("The state of release {number} changed."),
             },
             What::Unknown => format!("Node {node} recorded an event that this version lacks."),
         }

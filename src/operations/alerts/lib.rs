@@ -63,6 +63,26 @@ const TICK: Duration = Duration::from_secs(2);
 const BUSY_INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 
+/// Changes when this server has a reason to think that the status has. It reads only memory.
+pub fn signs(
+    store: &Store,
+    writer: &Writer,
+    control: &MembershipControl,
+) -> impl PartialEq + use<> {
+    let members = control.status().members;
+    let silent = members
+        .iter()
+        .filter(|member| member.silence.is_none_or(|silence| silence > TICK))
+        .count();
+    (
+        store.revision(),
+        writer.has_leader(),
+        silent,
+        storage::report(),
+        host_problems::report(),
+    )
+}
+
 pub struct Alerts {
     store: Store,
     writer: Writer,
@@ -228,22 +248,11 @@ impl Alerts {
             .await;
     }
 
-    /// Changes when this server has a reason to think that the status has.
     fn signs(&self) -> impl PartialEq + use<> {
-        let members = self.control.status().members;
-        let silent = members
-            .iter()
-            .filter(|member| member.silence.is_none_or(|silence| silence > TICK))
-            .count();
-        let connections = *self.mesh.connections().borrow();
         (
-            self.store.revision(),
-            self.writer.has_leader(),
+            signs(&self.store, &self.writer, &self.control),
             *self.is_sender.borrow(),
-            silent,
-            connections,
-            storage::report(),
-            host_problems::report(),
+            *self.mesh.connections().borrow(),
         )
     }
 

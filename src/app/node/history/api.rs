@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 /// Each holds the answers of all nodes in memory.
 const READERS_MAX: usize = 2;
-const TURN_TIMEOUT: Duration = Duration::from_secs(15);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
 pub struct HistoryApi {
@@ -51,7 +51,7 @@ impl HistoryApi {
         let access = self.access(user, &query.selection).await.map_err(failed)?;
         require(user, &query.selection, access)?;
 
-        let _permit = (timeout(TURN_TIMEOUT, self.permits.acquire()).await).map_err(|_| {
+        let _permit = (timeout(PERMIT_TIMEOUT, self.permits.acquire()).await).map_err(|_| {
             ApiError::too_many_requests("others are reading the history; try again later")
         })?;
         let not_before = match access.workloads {

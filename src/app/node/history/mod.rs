@@ -5,6 +5,7 @@ pub mod problems;
 
 use crate::{Node, NodeConfig};
 use coracle_history::recorder::{Recorder, Settings};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -25,6 +26,8 @@ impl Node {
             node: config.node_name.clone(),
             run_dir: config.run_dir.join(DIRECTORY),
             card_dir: config.data_dir.join(DIRECTORY),
+            is_run_dir_in_memory: statfs(&config.run_dir)
+                .is_ok_and(|it| it.filesystem_type() == TMPFS_MAGIC),
             // Without it, an empty run directory still tells a boot.
             boot_id: procfs::sys::kernel::random::boot_id().unwrap_or_default(),
             version: coracle_upgrade::stamp::own_version().to_string(),

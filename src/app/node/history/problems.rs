@@ -5,10 +5,10 @@
 use coracle_diagnosis::cluster::{Checks, ClusterStatus};
 use coracle_diagnosis::health::{Health, PROBING, Source};
 use coracle_diagnosis::history::recorded_problems;
-use coracle_diagnosis::problem::Code;
+use coracle_diagnosis::problem::{Code, ObjectName};
+use coracle_history::Workload;
 use coracle_history::recorder::Recorder;
 use coracle_host::ticks;
-use coracle_node_health::{host_problems, storage};
 use coracle_raft::{MembershipControl, Raft, Writer};
 use coracle_store::Store;
 use parking_lot::Mutex;
@@ -49,7 +49,9 @@ impl Source for ProblemRecorder {
             has_cut_off_pods: problems.any(|problem| problem.code == Code::PodsCannotReachNodes),
         };
         let found = recorded_problems(&status.problems);
-        (self.recorder).set_problems(self.recorder.now(), found, status.complete);
+        let was_checked =
+            |object: Option<&Workload>| status.has_checked(object.map(ObjectName::from).as_ref());
+        (self.recorder).set_problems(self.recorder.now(), found, &was_checked);
     }
 }
 
@@ -71,19 +73,6 @@ impl ProblemRecorder {
         self.control.status().leads || !self.writer.has_leader()
     }
 
-    /// Changes when this server has a reason to think that the status has.
-    fn signs(&self) -> impl PartialEq + use<> {
-        let members = self.control.status().members;
-        let silent = (members.iter()).filter(|member| member.silence.is_none_or(|it| it > TICK));
-        (
-            self.store.revision(),
-            self.writer.has_leader(),
-            silent.count(),
-            storage::report(),
-            host_problems::report(),
-        )
-    }
-
     pub async fn run(self: Arc<Self>, health: Arc<Health>) {
         let (mut known_signs, mut pause, mut probed) = (None, PAUSE_MIN, Instant::now());
         loop {
@@ -94,7 +83,11 @@ impl ProblemRecorder {
                 continue;
             }
 
-            let signs = Some(self.signs());
+            let signs = Some(coracle_alerts::signs(
+                &self.store,
+                &self.writer,
+                &self.control,
+            ));
             if signs != known_signs {
                 (known_signs, pause) = (signs, PAUSE_MIN);
             }

@@ -121,7 +121,11 @@ async fn select(
 
     let targets = resource_args::parse(std::slice::from_ref(&target))?;
     let resolved = resource_args::resolve(discovery, &targets)?;
-    let kind = resolved.first().map_or("", |target| &target.resource.kind);
+    let resource = &resolved
+        .first()
+        .context("name the workload as KIND/NAME")?
+        .resource;
+    let kind = resource.kind.as_str();
     selection.workload = Some(format!("{kind}/{name}"));
     Ok(match kind {
         "Node" => Selection {
@@ -132,11 +136,13 @@ async fn select(
             namespace: Some(name.to_owned()),
             ..Selection::default()
         },
-        // It is recorded under its workload. One that is gone may have been its own.
-        "Pod" => {
-            let path = object_path("", "v1", "pods", Some(&namespace), Some(name), None);
-            let pod = coracle_client::optional(fetch(&session.client, &path, &[]).await)?;
-            pod.map_or(selection, |pod| Selection::of(&recorded_workload(&pod)))
+        // These may be recorded under their owner. One that is gone may have been its own.
+        "Pod" | "Job" | "ReplicaSet" => {
+            let path = resource.path(Some(&namespace), Some(name));
+            let object = coracle_client::optional(fetch(&session.client, &path, &[]).await)?;
+            object.map_or(selection, |object| {
+                Selection::of(&recorded_workload(kind, &object))
+            })
         }
         _ => selection,
     })

@@ -106,6 +106,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         node: "bench".to_owned(),
         run_dir: run_dir.clone(),
         card_dir: card_dir.clone(),
+        is_run_dir_in_memory: true,
         boot_id: "boot".to_owned(),
         version: "v0".to_owned(),
     };
@@ -146,7 +147,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         recorder.add_usage(now, Some(&board), &pods);
         if second % 60 == 0 {
             let problems = failing.map(problem);
-            recorder.set_problems(now, problems.collect(), true);
+            recorder.set_problems(now, problems.collect(), &|_| true);
             recorder.save(60);
         }
     }

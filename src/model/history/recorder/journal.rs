@@ -1,5 +1,6 @@
 //! A node's events, within their limits, and how its last process has ended.
 
+use super::WasChecked;
 use super::file::Content;
 use crate::event::{Ending, Event, Problem, ProblemState, What, plain};
 use crate::query::DAY;
@@ -137,16 +138,23 @@ impl Journal {
         })
     }
 
-    /// Takes the result of a check. `is_complete`: a problem that it lacks has ended. Returns whether an urgent one is new.
-    pub fn set_problems(&mut self, now: Timestamp, found: Vec<Problem>, is_complete: bool) -> bool {
+    /// Takes the result of a check, and returns whether an urgent problem is new.
+    pub fn set_problems(
+        &mut self,
+        now: Timestamp,
+        found: Vec<Problem>,
+        was_checked: WasChecked,
+    ) -> bool {
         for known in self.problems_mut() {
             if known.state != ProblemState::Lasting {
                 continue;
             }
             match found.iter().find(|found| found.key() == known.key()) {
-                // Whatever the clock did in between, this is no new problem.
+                // However long ago the last check was, this is no new problem.
                 Some(_) => known.until = now,
-                None if is_complete => (known.state, known.until) = (ProblemState::Ended, now),
+                None if was_checked(known.object.as_ref()) => {
+                    (known.state, known.until) = (ProblemState::Ended, now);
+                }
                 None => known.state = ProblemState::Unobserved,
             }
         }
@@ -170,7 +178,7 @@ impl Journal {
     }
 
     pub fn stop_observing(&mut self) {
-        self.set_problems(Timestamp::default(), Vec::new(), false);
+        self.set_problems(Timestamp::default(), Vec::new(), &|_| false);
     }
 
     /// Moves the events of this process to another time.

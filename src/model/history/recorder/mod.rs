@@ -19,7 +19,7 @@ pub(crate) mod tests;
 
 pub(crate) use table::resolution;
 
-use crate::event::{Event, Problem, What};
+use crate::event::{Event, ExitReason, Problem, What};
 use crate::query::NodeQuery;
 use crate::report::{Report, ReportBuilder};
 use crate::usage::{Board, Usage};
@@ -32,7 +32,6 @@ use journal::Journal;
 use parking_lot::Mutex;
 use schedule::{Schedule, Urgency};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,8 +44,11 @@ const EVENTS_FILE: &str = "events";
 const CLOCK_SLACK_SECONDS: i64 = 5;
 /// A smaller step of the clock moves no row.
 const CLOCK_STEP_SECONDS_MIN: i64 = 60;
-/// More workloads with exits than the journal has room for.
-const FAILED_WORKLOADS_MAX: usize = 100;
+/// More exits than the journal has room for.
+const FAILURES_MAX: usize = 100;
+
+/// Whether a check would have found the problems of this object. Only then has a missing one ended.
+pub type WasChecked<'a> = &'a dyn Fn(Option<&Workload>) -> bool;
 
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -54,6 +56,8 @@ pub struct Settings {
     /// The record's own directories, in memory and on the card. Their parents exist.
     pub run_dir: PathBuf,
     pub card_dir: PathBuf,
+    /// Otherwise the run directory gets the usage only when the card does, because a copy each minute would wear a disk.
+    pub is_run_dir_in_memory: bool,
     pub boot_id: String,
     pub version: String,
 }
@@ -87,24 +91,29 @@ struct State {
     is_worth_saving: bool,
     is_journal_in_run_directory: bool,
     is_journal_on_card: bool,
-    /// Those with an exit since the last regular write. Only the first is urgent, so a crash loop leaves the budget to others.
-    failed_workloads: BTreeSet<Workload>,
+    /// The exits since the last regular write. A repeated one is not urgent, so a crash loop leaves the budget to others.
+    failures: Vec<(Workload, ExitReason)>,
 }
 
 impl State {
     fn add(&mut self, event: Event) {
+        let failure = event
+            .exit()
+            .map(|exit| (exit.workload.clone(), exit.reason));
+        let is_repeated = failure
+            .as_ref()
+            .is_some_and(|failure| self.failures.contains(failure));
         let urgency = match &event.what {
-            What::Exit(exit) if self.failed_workloads.contains(&exit.workload) => Urgency::None,
+            _ if is_repeated => Urgency::None,
             What::Exit(_) => Urgency::Exit,
             What::Release { .. } | What::Upgrade { .. } => Urgency::News,
             _ => Urgency::None,
         };
-        let workload = event.exit().map(|exit| exit.workload.clone());
         if self.journal.add(event) {
             self.journal_changed(urgency);
-            self.is_worth_saving |= workload.is_some();
-            if self.failed_workloads.len() < FAILED_WORKLOADS_MAX {
-                self.failed_workloads.extend(workload);
+            self.is_worth_saving |= failure.is_some();
+            if !is_repeated && self.failures.len() < FAILURES_MAX {
+                self.failures.extend(failure);
             }
         }
     }
@@ -115,6 +124,9 @@ impl State {
         if self.has_booted && self.recent.table.shift_own_rows(seconds) {
             self.journal.shift_own_events(seconds);
             self.journal_changed(Urgency::News);
+        } else {
+            // A problem that lasts begins again at the new time.
+            self.journal.stop_observing();
         }
         self.add(Event::new(now, What::ClockStep { seconds }));
     }
@@ -155,15 +167,15 @@ impl Recorder {
         self.0.changed.notify_one();
     }
 
-    /// Takes the problems that a check has found, and sets their times. `is_complete`: all others have ended.
-    pub fn set_problems(&self, now: Timestamp, found: Vec<Problem>, is_complete: bool) {
+    /// Takes the problems that a check has found, and sets their times.
+    pub fn set_problems(&self, now: Timestamp, found: Vec<Problem>, was_checked: WasChecked) {
         let mut state = self.0.state.lock();
         if found.is_empty() && !state.journal.has_lasting_problems() {
             return;
         }
 
         let now = timestamp(now.as_second());
-        if state.journal.set_problems(now, found, is_complete) {
+        if state.journal.set_problems(now, found, was_checked) {
             state.journal_changed(Urgency::News);
             self.0.changed.notify_one();
         } else {
@@ -173,7 +185,7 @@ impl Recorder {
 
     /// Another server checks the cluster from now on.
     pub fn stop_observing(&self) {
-        self.set_problems(Timestamp::default(), Vec::new(), false);
+        self.set_problems(Timestamp::default(), Vec::new(), &|_| false);
     }
 
     /// The cluster time, for what is added next. If that has jumped, the record follows it first.

@@ -123,9 +123,9 @@ impl Recorder {
         let mut written_bytes = self.0.written_bytes.lock();
         self.0.state.lock().recent.schedule.advance(elapsed_seconds);
         // Before the card, which may stall, and after it for the schedule.
-        self.save_in_run_directory();
+        self.save_in_run_directory(self.0.settings.is_run_dir_in_memory);
         if self.save_on_card(false, &mut written_bytes) {
-            self.save_in_run_directory();
+            self.save_in_run_directory(true);
         }
     }
 
@@ -138,7 +138,7 @@ impl Recorder {
             state.journal.is_stopped = true;
             state.journal_changed(Urgency::None);
         }
-        self.save_in_run_directory();
+        self.save_in_run_directory(true);
         self.save_on_card(true, &mut written_bytes);
     }
 
@@ -147,7 +147,7 @@ impl Recorder {
         *self.0.written_bytes.lock()
     }
 
-    fn save_in_run_directory(&self) {
+    fn save_in_run_directory(&self, has_usage: bool) {
         let directory = &self.0.settings.run_dir;
         let write = || {
             create_directory(directory)?;
@@ -155,6 +155,9 @@ impl Recorder {
                 self.unsaved_journal(|state| &mut state.is_journal_in_run_directory)?
             {
                 coracle_host::replace_private(&directory.join(EVENTS_FILE), &bytes)?;
+            }
+            if !has_usage {
+                return Ok(());
             }
             let bytes = file::pack(&self.0.state.lock().recent)?;
             coracle_host::replace(&directory.join(USAGE_FILE), &bytes)
@@ -233,7 +236,7 @@ impl Recorder {
             let mut state = self.0.state.lock();
             state.recent.schedule.urgency = Urgency::None;
             state.recent.schedule.note_regular();
-            state.failed_workloads.clear();
+            state.failures.clear();
         }
         if let Some(bytes) = self.unsaved_journal(|state| &mut state.is_journal_on_card)? {
             write(EVENTS_FILE, bytes)?;

@@ -34,7 +34,7 @@ pub(super) struct Schedule {
     /// Set while the interval is shorter than the regular one.
     short_interval_seconds: Option<u64>,
     seconds_until_retry: u64,
-    /// What the bucket lacks.
+    /// The cost of the urgent writes that the bucket has not refilled yet.
     spent_bytes: u64,
     pub urgency: Urgency,
 }

@@ -26,6 +26,7 @@ fn settings(root: &std::path::Path, version: &str) -> Settings {
         node: "pi".to_owned(),
         run_dir: root.join("run"),
         card_dir: root.join("card"),
+        is_run_dir_in_memory: true,
         boot_id: "boot".to_owned(),
         version: version.to_owned(),
     }
@@ -292,6 +293,23 @@ fn a_process_that_fails_at_each_start_does_not_wear_the_card() {
 }
 
 #[test]
+fn a_run_directory_on_a_disk_is_not_written_each_minute() {
+    let mut lab = Lab::new();
+    let settings = Settings {
+        is_run_dir_in_memory: false,
+        ..settings(lab.root.path(), "v1")
+    };
+    lab.recorder = Recorder::open(settings, lab.time());
+    let path = lab.root.path().join("run/usage");
+    let before = fs::read(&path).unwrap();
+
+    lab.run_minutes(30, &[web()]);
+    assert_eq!(fs::read(&path).unwrap(), before);
+    lab.run_minutes(30, &[web()]);
+    assert_ne!(fs::read(&path).unwrap(), before);
+}
+
+#[test]
 fn a_damaged_day_is_a_gap_and_is_reported() {
     let mut lab = Lab::new();
     lab.run_hours(4 * 24 + 12, &[web()]);
@@ -451,8 +469,9 @@ fn a_crash_loop_leaves_the_urgent_writes_to_others() {
         lab.add(exit(&job(1), ""));
     }
     lab.add(exit(&web(), "saved at once"));
+    lab.add(exit_by(ExitReason::OutOfMemory, &web(), "and this too"));
     lab.boot();
-    assert_eq!(lab.exits().last().unwrap().workload, web());
+    assert_eq!(lab.exits().last().unwrap().last_lines, ["and this too"]);
 
     // Failures of ever new workloads are written only as far as the budget goes.
     let before = lab.recorder.written_bytes();
@@ -467,7 +486,8 @@ fn observe(lab: &mut Lab, checks: &str) -> Report {
     for check in checks.chars() {
         lab.now += 300;
         let found = Vec::from_iter((check == 'x').then(|| problem("Code", &web())));
-        lab.recorder.set_problems(lab.time(), found, check != '?');
+        lab.recorder
+            .set_problems(lab.time(), found, &|_| check != '?');
     }
     lab.read("")
 }
@@ -500,6 +520,20 @@ fn a_problem_has_its_beginning_and_its_end() {
             problem_summaries(&observe(&mut Lab::new(), checks)),
             expected,
             "{checks}"
+        );
+    }
+}
+
+#[test]
+fn a_lasting_problem_is_shown_after_a_jump_of_the_clock() {
+    for jump in [YEAR, -YEAR] {
+        let mut lab = Lab::new();
+        lab.run_hours(20, &[]);
+        observe(&mut lab, "xx");
+        lab.step_clock(jump);
+        assert_eq!(
+            problem_summaries(&observe(&mut lab, "x-")),
+            ["It ended after 5m (Code)."]
         );
     }
 }

@@ -39,7 +39,7 @@ fn memory_limit(container: &Container) -> Kib {
 impl Kills {
     /// A pod's status has its last exit, but no peak. It serves where no node's record is at hand.
     pub fn add_pod(&mut self, pod: &Value, now: i64) {
-        let workload = recorded_workload(pod);
+        let workload = recorded_workload("Pod", pod);
         let containers = all_containers(pod);
         for container in &containers {
             let end = container.last_exit().unwrap_or(&Value::Null);

@@ -142,6 +142,16 @@ impl ClusterStatus {
             .filter(|problem| problem.severity == Severity::Act)
     }
 
+    /// Whether a problem of this object would be listed. That of a silent node is unknown, and a consequence is folded into its cause.
+    pub fn has_checked(&self, object: Option<&ObjectName>) -> bool {
+        let is_hidden = |object: &ObjectName| {
+            let is_down = |node: &NodeState| !node.ready && node.name == object.name;
+            (object.kind == "Node" && self.nodes.iter().any(is_down))
+                || (self.problems.iter()).any(|problem| problem.affected.contains(object))
+        };
+        self.complete && !object.is_some_and(is_hidden)
+    }
+
     /// Whether the cluster is well, whatever its sites or its hub do.
     pub fn is_itself_well(&self) -> bool {
         self.urgent()
@@ -235,4 +245,28 @@ pub struct PodCounts {
     pub running: usize,
     pub pending: usize,
     pub failed: usize,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_node_hides_its_other_problems_and_those_of_its_pods() {
+        let status: ClusterStatus = serde_json::from_value(serde_json::json!({
+            "complete": true, "nodes": [{"name": "dead"}, {"name": "pi", "ready": true}],
+            "problems": [{"severity": "act", "title": "", "affected": [{"kind": "Deployment", "name": "web"}]}],
+        }))
+        .unwrap();
+
+        let objects = [
+            ("Node", "dead"),
+            ("Deployment", "web"),
+            ("Node", "pi"),
+            ("Deployment", "dead"),
+        ];
+        let checked =
+            objects.map(|(kind, name)| status.has_checked(Some(&ObjectName::new(kind, "", name))));
+        assert_eq!(checked, [false, false, true, true]);
+    }
 }

@@ -1,7 +1,8 @@
 //! What `status` and `why` say about the exits in the history.
 
 use super::ask;
-use crate::cause::{Cause, shell_word};
+use crate::cause::{Cause, PodFault, shell_word};
+use crate::problem::{Code, Problem};
 use coracle_client::{Client, ClientError};
 use coracle_history::Workload;
 use coracle_history::event::{Event, Exit};
@@ -89,22 +90,36 @@ pub fn quoted_lines(exit: &Exit, count: usize) -> String {
         .collect()
 }
 
-/// The end of the output before a workload's newest kill, for a user who may read its logs. The status itself never has it.
-pub async fn last_lines_of(client: &Client, workload: &Workload, count: usize) -> String {
+/// For each problem that is about a kill, the end of that container's output, if the user may read its log. The status itself
+/// never has that. Other problems get an empty text.
+pub async fn last_lines(client: &Client, problems: &[Problem], count: usize) -> Vec<String> {
+    let is_kill = |problem: &Problem| {
+        problem.code == Code::ContainerOutOfMemory
+            || (problem.pod.iter()).any(|pod| pod.cause == PodFault::OutOfMemory)
+    };
     let query = Query {
-        selection: Selection::of(workload),
+        selection: Selection::default(),
         period: DAY,
         points: 0,
     };
-    match ask(client, &query).await {
+    let answer = if problems.iter().any(is_kill) {
+        ask(client, &query).await
+    } else {
+        Ok(Report::default())
+    };
+
+    let lines_of = |problem: &Problem| match &answer {
+        _ if !is_kill(problem) => String::new(),
         Ok(report) => {
-            let kill = report.events.iter().rev().find_map(Event::kill);
+            let mut kills = report.events.iter().rev().filter_map(Event::kill);
+            let kill = kills.find(|exit| problem.concerns(&(&exit.workload).into()));
             let kill = kill.filter(|exit| !exit.last_lines.is_empty());
             kill.map_or_default(|exit| format!("   Its last lines:\n{}", quoted_lines(exit, count)))
         }
-        Err(error) if is_refused(&error) => String::new(),
+        Err(error) if is_refused(error) => String::new(),
         Err(error) => format!("   Its last lines cannot be read: {error}\n"),
-    }
+    };
+    problems.iter().map(lines_of).collect()
 }
 
 /// The user may not read the history, or the server's version has none.

@@ -2,7 +2,7 @@
 
 mod exits;
 
-pub use exits::{Exits, Kill, last_lines_of, quoted_lines};
+pub use exits::{Exits, Kill, last_lines, quoted_lines};
 
 use crate::gather::each;
 use crate::problem::{self, Code, ObjectName, Severity, workload_of};
@@ -11,6 +11,7 @@ use coracle_history::event::{Problem, ProblemState};
 use coracle_history::query::{NodeQuery, Query};
 use coracle_history::report::{Report, ReportBuilder};
 use coracle_history::{NODE_PATH, PATH, Workload};
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{present, text};
 use coracle_object::time::unix_seconds;
 use futures::StreamExt;
@@ -24,6 +25,8 @@ const CONCURRENT_NODES: usize = 64;
 /// A month comes from 30 files on a card that may be busy, and over a poor link.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node that is not ready may still answer, but most are off.
+const UNREADY_TIMEOUT: Duration = Duration::from_secs(1);
 const SERVER_LABEL: &str = "/metadata/labels/node-role.kubernetes.io~1control-plane";
 
 /// Asks a server, with the rights of the client's user.
@@ -52,22 +55,23 @@ pub async fn ask_nodes(client: &Client, query: NodeQuery) -> Result<Option<Repor
     each(client, "/api/v1/nodes", &mut |node| {
         let name = text(&node, "/metadata/name");
         if wanted.is_none_or(|wanted| wanted == name) || present(&node, SERVER_LABEL) {
-            nodes.push(name.to_owned());
+            nodes.push((name.to_owned(), has_condition(&node, "Ready")));
         }
     })
     .await?;
-    if wanted.is_some_and(|wanted| !nodes.iter().any(|name| name == wanted)) {
+    if wanted.is_some_and(|wanted| !nodes.iter().any(|(name, _)| name == wanted)) {
         return Ok(None);
     }
 
     let parameters = [("query", serde_json::json!(query).to_string())];
     let limit = query.usage_since.map_or(EVENTS_TIMEOUT, |_| NODE_TIMEOUT);
-    let requests = nodes.into_iter().map(|node| {
+    let requests = nodes.into_iter().map(|(node, is_ready)| {
+        let limit = if is_ready { limit } else { UNREADY_TIMEOUT };
         let parameters = &parameters;
         async move {
             let path = format!("/api/v1/nodes/{node}/proxy{NODE_PATH}");
             let answer = timeout(limit, get(client, &path, parameters)).await;
-            (node, answer)
+            (node, answer.map_err(|_| limit))
         }
     });
 
@@ -81,7 +85,7 @@ pub async fn ask_nodes(client: &Client, query: NodeQuery) -> Result<Option<Repor
             }
             Ok(Err(error)) if error.is_not_found() => "its version keeps no history".to_owned(),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("it has not answered in {} s", limit.as_secs()),
+            Err(limit) => format!("it has not answered in {} s", limit.as_secs()),
         };
         report.add_missing(&node, reason);
     }
@@ -112,10 +116,20 @@ pub fn recorded_problems(problems: &[problem::Problem]) -> Vec<Problem> {
         .collect()
 }
 
-/// The name under which a pod is recorded.
-pub fn recorded_workload(pod: &Value) -> Workload {
-    let created = unix_seconds(text(pod, "/metadata/creationTimestamp"));
-    Workload::from(&workload_of(pod)).into_recorded(text(pod, "/metadata/name"), created)
+/// The name under which a pod, or the pods of a workload, are recorded.
+pub fn recorded_workload(kind: &str, object: &Value) -> Workload {
+    let name = text(object, "/metadata/name");
+    let workload = if kind == "Pod" {
+        Workload::from(&workload_of(object))
+    } else {
+        let hash = text(object, "/metadata/labels/pod-template-hash");
+        let (kind, name) = coracle_object::pod::workload((kind, name), hash);
+        Workload::new(kind, text(object, "/metadata/namespace"), name)
+    };
+    workload.into_recorded(
+        name,
+        unix_seconds(text(object, "/metadata/creationTimestamp")),
+    )
 }
 
 impl From<&ObjectName> for Workload {

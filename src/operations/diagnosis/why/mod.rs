@@ -13,7 +13,6 @@ use crate::pod::{diagnose, finished, pod_report};
 use crate::problem::{Code, ObjectName, Problem, Severity};
 use crate::{cluster, gather};
 use coracle_client::{Client, ClientError};
-use coracle_history::Workload;
 use coracle_history::query::Selection;
 use coracle_ingress_rules::gateway::Kind;
 use coracle_object::json_fields::text;
@@ -101,7 +100,7 @@ async fn explain_pod(session: &Session<'_>, name: &str) -> Result<Explanation, C
         let own = ObjectName::new("Pod", facts.namespace(), name);
         causes = as_in_status(session, &own, &case, &mut warnings).await?;
     }
-    let selection = Selection::of(&recorded_workload(&facts.pod));
+    let selection = Selection::of(&recorded_workload("Pod", &facts.pod));
     let (log, exits) = futures::join!(
         log_tail::report(session.client, &facts),
         Exits::read(session.client, selection, None)
@@ -191,7 +190,7 @@ async fn explain_object(
     };
     let mut report = report(&headline, &causes, notes) + &warnings;
     if is_built_in && WORKLOADS.contains(&kind) {
-        let selection = Selection::of(&Workload::from(&own));
+        let selection = Selection::of(&recorded_workload(kind, &case.object));
         report += &Exits::read(session.client, selection, None).await.paragraph;
     }
     Ok(Explanation::Judged { report, causes })

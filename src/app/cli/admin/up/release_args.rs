@@ -29,7 +29,7 @@ pub struct FollowArgs {
     /// The most that a release is downloaded at, in kB a second.
     #[arg(long, value_name = "KB", requires = "release_channel", value_parser = value_parser!(u32).range(1..))]
     release_rate: Option<u32>,
-    /// The time of day for downloads, such as 22:00-05:00.
+    /// The local time of day for downloads, such as 22:00-05:00.
     #[arg(long, value_name = "FROM-TO", requires = "release_channel", value_parser = checked::<Window>)]
     release_window: Option<String>,
     /// Also trust this certificate authority for the channel's web server. A registry's is named in registries.yaml.

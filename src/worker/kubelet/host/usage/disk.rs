@@ -32,18 +32,25 @@ impl DiskUse {
 
 /// Measures `root` without following symlinks or entering other filesystems. A missing directory uses nothing.
 pub fn measure(root: &Path) -> DiskUse {
-    measure_first(root, ENTRIES_MAX)
+    measure_first(root, ENTRIES_MAX).0
+}
+
+/// Like [`measure`], but `None` instead of a lower bound.
+pub fn measure_exactly(root: &Path) -> Option<DiskUse> {
+    let (found, is_whole) = measure_first(root, ENTRIES_MAX);
+    is_whole.then_some(found)
 }
 
 /// Like [`measure`], but only the disk's inodes limit it. The caller must pause for as long as it takes.
 pub fn measure_all(root: &Path) -> DiskUse {
-    measure_first(root, usize::MAX)
+    measure_first(root, usize::MAX).0
 }
 
-fn measure_first(root: &Path, entries: usize) -> DiskUse {
+/// Also returns whether these entries were all.
+fn measure_first(root: &Path, entries: usize) -> (DiskUse, bool) {
     let mut found = DiskUse::default();
     let Ok(top) = fs::symlink_metadata(root) else {
-        return found;
+        return (found, true);
     };
     let device = top.dev();
     let mut links: HashSet<u64> = HashSet::new();
@@ -56,7 +63,8 @@ fn measure_first(root: &Path, entries: usize) -> DiskUse {
         .into_iter()
         .flatten();
     let below = below.filter_map(|entry| entry.ok()?.metadata().ok());
-    for entry in std::iter::once(top).chain(below).take(entries) {
+    let mut all = std::iter::once(top).chain(below);
+    for entry in all.by_ref().take(entries) {
         if entry.dev() != device {
             continue;
         }
@@ -73,7 +81,7 @@ fn measure_first(root: &Path, entries: usize) -> DiskUse {
             .bytes
             .saturating_add(entry.blocks().saturating_mul(BLOCK_BYTES));
     }
-    found
+    (found, all.next().is_none())
 }
 
 #[cfg(test)]
@@ -91,5 +99,11 @@ mod tests {
         assert_eq!(found.inodes, 5);
         assert!((100_000..200_000).contains(&found.bytes), "{found:?}");
         assert_eq!(measure(&root.path().join("absent")), DiskUse::default());
+
+        assert_eq!(measure_exactly(root.path()), Some(found));
+        for number in 0..ENTRIES_MAX {
+            fs::write(root.path().join(number.to_string()), "").unwrap();
+        }
+        assert_eq!(measure_exactly(root.path()), None);
     }
 }

@@ -5,6 +5,6 @@ pub mod network;
 pub mod node;
 pub mod types;
 
-pub use disk::{DiskUse, measure, measure_all};
+pub use disk::{DiskUse, measure, measure_all, measure_exactly};
 pub use node::{Filesystem, filesystem, same_filesystem};
 pub use types::{ContainerUsage, PodDisk, PodUsage};

@@ -1,6 +1,6 @@
 //! The sizes of the claims that running pods use. Each is measured once an hour at most.
 
-use crate::host::usage::measure_all;
+use crate::host::usage::measure_exactly;
 use crate::inventory::{PodView, Pods};
 use crate::volumes::claim_directory::is_claim_directory;
 use crate::volumes::csi::Csi;
@@ -20,20 +20,21 @@ const PAUSE_FACTOR: u32 = 2000;
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Size {
-    size: Kib,
+    /// `None`: it could not be measured.
+    bytes: Option<u64>,
     next: Instant,
 }
 
-/// By the claim's directory. Bounded by the pods on this node.
+/// By the claim's directory. Bounded by the claims that pods have used since their last measurement.
 #[derive(Default)]
 pub struct ClaimSizes(Mutex<HashMap<PathBuf, Size>>);
 
 impl ClaimSizes {
-    /// The sum of those that are known.
+    /// The sum of a pod's claims, if all are known.
     pub fn of(&self, view: &PodView) -> Kib {
         let sizes = self.0.lock();
-        let known = view.claims.values().filter_map(|path| sizes.get(path));
-        Kib(known.fold(0, |sum, known| sum.saturating_add(known.size.0)))
+        let all = view.claims.values().map(|path| sizes.get(path)?.bytes);
+        all.sum::<Option<u64>>().map_or_default(Kib::from_bytes)
     }
 
     pub async fn follow(&self, pods: &Pods, csi: &Csi) {
@@ -44,7 +45,9 @@ impl ClaimSizes {
                 let paths = view.claims.values().cloned();
                 claims.extend(paths.map(|path| (path, super::uid(view).to_owned())));
             }
-            self.0.lock().retain(|path, _| claims.contains_key(path));
+            // The next run of a CronJob finds its claim's size, and causes no walk.
+            let now = Instant::now();
+            (self.0.lock()).retain(|path, known| claims.contains_key(path) || now < known.next);
 
             for (path, pod_uid) in claims {
                 let began = Instant::now();
@@ -53,7 +56,7 @@ impl ClaimSizes {
                 }
                 let bytes = measure(csi, &pod_uid, &path).await;
                 let size = Size {
-                    size: bytes.map_or_default(Kib::from_bytes),
+                    bytes,
                     next: Instant::now() + PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR),
                 };
                 self.0.lock().insert(path, size);
@@ -62,14 +65,14 @@ impl ClaimSizes {
     }
 }
 
-/// `None` also for a directory of the host or of a file server, which others share.
+/// A directory of the host or of a file server counts as empty, because others share it.
 async fn measure(csi: &Csi, pod_uid: &str, path: &Path) -> Option<u64> {
     if let Some(volume) = csi.volume_at(pod_uid, path) {
         let asked = tokio::time::timeout(DRIVER_TIMEOUT, csi.stats(&volume)).await;
         return Some(asked.ok()?.ok()??.used_bytes);
     }
     if !is_claim_directory(path) {
-        return None;
+        return Some(0);
     }
 
     let path = path.to_owned();
@@ -77,7 +80,7 @@ async fn measure(csi: &Csi, pod_uid: &str, path: &Path) -> Option<u64> {
         // Through a read-only mount, or the walk would write each directory's access time.
         let mount = coracle_runtime::clone_read_only(&path).ok()?;
         let root = PathBuf::from(format!("/proc/self/fd/{}/.", mount.as_raw_fd()));
-        Some(measure_all(&root).bytes)
+        Some(measure_exactly(&root)?.bytes)
     });
     walking.await.ok()?
 }

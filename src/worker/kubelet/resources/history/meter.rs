@@ -53,6 +53,11 @@ impl Meter {
         }))
     }
 
+    /// The kernel's mark at the last reading.
+    pub fn last_mark(&self) -> Option<u64> {
+        self.0?.mark_bytes
+    }
+
     /// `started_ms`: since when a container has been running. Unless `is_running`, the last one has just ended.
     pub fn advance(
         &mut self,
@@ -114,20 +119,23 @@ pub fn cpu_usage(span_ms: i64, cpu_ns: u64) -> Usage {
     }
 }
 
-/// The peak of an ended container's cgroup. The kernel kills for memory only when no cache is left to drop.
-pub fn peak_of_run(usage: &CgroupUsage, is_killed: bool) -> Kib {
-    let cache = if is_killed {
-        0
-    } else {
-        usage.inactive_file_bytes
-    };
-    let limit = usage.memory_limit_bytes.unwrap_or(u64::MAX);
-    let mark = match usage.memory_max_bytes {
+/// The peak of a container that was killed for memory. Its own mark may be that of page cache long ago, so the last reading of
+/// its pod decides: `recent_mark` as the kernel has it, and `recent_peak` without the cache.
+pub fn peak_of_kill(container: &CgroupUsage, recent_mark: Option<u64>, recent_peak: Kib) -> Kib {
+    let limit = container.memory_limit_bytes.map_or_default(Kib::from_bytes);
+    let mark = match container.memory_max_bytes {
         // Linux before 5.19 has no mark, but counts how often the limit was reached.
-        0 if is_killed && usage.memory_limit_hits > 0 => usage.memory_limit_bytes.unwrap_or(0),
-        mark => mark,
+        0 if container.memory_limit_hits > 0 => limit,
+        0 => return recent_peak,
+        mark => Kib::from_bytes(mark),
     };
-    Kib::from_bytes(mark.min(limit).saturating_sub(cache))
+
+    let is_recent = recent_mark.is_none_or(|mark| Kib::from_bytes(mark).reaches(limit));
+    if mark.reaches(limit) && is_recent {
+        mark.min(limit)
+    } else {
+        mark.min(recent_peak)
+    }
 }
 
 #[cfg(test)]
@@ -174,6 +182,28 @@ mod tests {
                 .unwrap();
             assert_eq!(usage.memory_peak, Kib(peak << 10), "{case}");
             assert_eq!(usage.memory_mean, Kib::from_bytes(now[0] * MIB), "{case}");
+        }
+    }
+
+    #[test]
+    fn old_page_cache_is_not_the_peak_of_a_kill() {
+        for (case, [limit, mark, recent_mark, recent_peak], peak) in [
+            ("at its limit", [64, 64, 66, 40], 64),
+            ("without a limit", [0, 2000, 200, 200], 200),
+            ("the node has run out", [900, 900, 200, 200], 200),
+            ("beside a larger container", [0, 100, 700, 700], 100),
+        ] {
+            let container = CgroupUsage {
+                memory_limit_bytes: (limit > 0).then_some(limit * MIB),
+                memory_max_bytes: mark * MIB,
+                ..CgroupUsage::default()
+            };
+            let found = peak_of_kill(
+                &container,
+                Some(recent_mark * MIB),
+                Kib::from_bytes(recent_peak * MIB),
+            );
+            assert_eq!(found, Kib(peak << 10), "{case}");
         }
     }
 

@@ -88,16 +88,24 @@ impl Sampler {
             return Kib::NONE;
         };
         let cgroup = self.runtime.cgroup(&resources::cgroup(&view.pod));
-        let usage = (self.meters.lock().cgroups).read(&format!("{cgroup}/{}", container.id));
-        let peak = usage.map_or_default(|usage| meter::peak_of_run(&usage, is_killed));
+        let own = (self.meters.lock().cgroups).read(&format!("{cgroup}/{}", container.id));
+        let own = own.unwrap_or_default();
+        let mut measured = self.measure(view, Some(container.started_ms));
 
-        if let Some((workload, mut usage)) = self.measure(view, Some(container.started_ms)) {
-            usage.memory_peak = usage
-                .memory_peak
-                .max(if is_killed { peak } else { Kib::NONE });
-            let now = self.recorder.now();
-            self.recorder.add_usage(now, None, &[(workload, usage)]);
+        let mut peak =
+            Kib::from_bytes(own.memory_max_bytes.saturating_sub(own.inactive_file_bytes));
+        if is_killed {
+            let recent_mark =
+                (self.meters.lock().pods.get(uid(view))).and_then(|(meter, _)| meter.last_mark());
+            let recent_peak = measured
+                .as_ref()
+                .map_or_default(|(_, usage)| usage.memory_peak);
+            peak = meter::peak_of_kill(&own, recent_mark, recent_peak);
+            if let Some((_, usage)) = &mut measured {
+                usage.memory_peak = peak.max(recent_peak);
+            }
         }
+        (self.recorder).add_usage(self.recorder.now(), None, measured.as_slice());
         peak
     }
 

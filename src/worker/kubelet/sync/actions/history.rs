@@ -13,16 +13,25 @@ use crate::sync::worker::Worker;
 use coracle_history::event::{Exit, ExitReason, What, last_lines};
 use coracle_history::usage::Kib;
 use coracle_history::{Workload, timestamp};
+use k8s_openapi::api::core::v1::Pod;
 
 /// Ten lines with their time stamps, also if they are long.
 const LOG_BYTES: u64 = 16 << 10;
 
 /// `None`: the run has succeeded, or somebody has asked for its end.
-fn abnormal(state: &PodState, record: &ContainerRecord, ended: &Ended) -> Option<ExitReason> {
+fn abnormal(
+    pod: &Pod,
+    state: &PodState,
+    record: &ContainerRecord,
+    ended: &Ended,
+) -> Option<ExitReason> {
     let is_evicted = (state.failure.iter()).any(|failure| failure.reason == eviction::REASON);
     let was_stopped = record.stop != StopProgress::None;
-    let is_wanted =
-        was_stopped || state.termination.is_some() || state.shutdown_deadline_ms.is_some();
+    // A new process does not know which signals the last one has sent.
+    let is_wanted = was_stopped
+        || pod.metadata.deletion_timestamp.is_some()
+        || state.termination.is_some()
+        || state.shutdown_deadline_ms.is_some();
     Some(match ended.reason.as_str() {
         _ if ended.exit.oom_killed => ExitReason::OutOfMemory,
         _ if ended.unhealthy => ExitReason::Unhealthy,
@@ -63,6 +72,22 @@ impl Worker {
         }
     }
 
+    /// They outlive the pod and its Secrets, so there are none once the variables that must be hidden are unknown.
+    fn last_lines(&self, container: &str, ended: &Ended) -> Vec<String> {
+        let runtime = &self.ctx.runtime;
+        let knows_variables =
+            || (runtime.configurations(&self.uid)).is_ok_and(|all| !all.is_empty());
+        let output = match &ended.exit.message {
+            Some(message) => message.clone(),
+            None if knows_variables() => log_tail(
+                &self.ctx.dirs.log(&self.uid, container, ended.attempt),
+                LOG_BYTES,
+            ),
+            None => return Vec::new(),
+        };
+        last_lines(&redact(runtime, &self.uid, &[], &output))
+    }
+
     fn record_exit(&self, container: &str, memory_limit: Kib) {
         let record = self.state.record(container);
         let Some((record, ended)) = record.zip(record.and_then(ContainerRecord::ended)) else {
@@ -72,14 +97,10 @@ impl Worker {
         view.claims.clone_from(&self.view.borrow().claims);
         let history = &self.ctx.history;
         let memory_peak = history.container_ended(&view, container, ended.exit.oom_killed);
-        let Some(reason) = abnormal(&self.state, record, ended) else {
+        let Some(reason) = abnormal(&self.pod, &self.state, record, ended) else {
             return;
         };
 
-        let output = ended.exit.message.clone().unwrap_or_else(|| {
-            let log = self.ctx.dirs.log(&self.uid, container, ended.attempt);
-            log_tail(&log, LOG_BYTES)
-        });
         let exit = Exit {
             workload: Workload::of_pod(&self.pod.metadata),
             pod: self.pod_name().to_owned(),
@@ -89,8 +110,7 @@ impl Worker {
             exit_code: ended.exit.code,
             memory_peak,
             memory_limit,
-            // They outlive the pod and its Secrets.
-            last_lines: last_lines(&redact(&self.ctx.runtime, &self.uid, &[], &output)),
+            last_lines: coracle_containment::block_in_place(|| self.last_lines(container, ended)),
         };
         let now = history.recorder.now();
         let time = timestamp(cluster_ms(ended.exit.finished_at_ms) / 1000).min(now);
@@ -101,7 +121,7 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pod::state::{PodFailure, Termination};
+    use crate::pod::state::PodFailure;
     use ExitReason::{Error, Evicted, OutOfMemory, Unhealthy};
 
     #[test]
@@ -132,16 +152,16 @@ mod tests {
                 record.stop = StopProgress::SignalSent { at_ms: 0 };
             }
             let state = PodState {
-                termination: case
-                    .contains("deleted")
-                    .then_some(Termination { deadline_ms: 0 }),
                 failure: case.contains("evicted").then(|| PodFailure {
                     reason: eviction::REASON.to_owned(),
                     message: String::new(),
                 }),
                 ..PodState::default()
             };
-            assert_eq!(abnormal(&state, &record, &ended), expected, "{case}");
+            let mut pod = Pod::default();
+            pod.metadata.deletion_timestamp =
+                case.contains("deleted").then(|| crate::pod::clock::time(1));
+            assert_eq!(abnormal(&pod, &state, &record, &ended), expected, "{case}");
         }
     }
 }
