@@ -1,6 +1,7 @@
 //! Keeps the cluster as the folders say. Each round compares everything, so it does not matter what was missed.
 
 mod admission;
+mod guards;
 mod projects;
 mod removal;
 #[cfg(test)]
@@ -12,7 +13,7 @@ use crate::folder::{Entry, Folder, Reader};
 use crate::guard_handover::GuardHandover;
 use crate::manifest::{self, COLLECTION, Manifest, ObjectId, Progress, Source, Status};
 use crate::objects::{ObjectError, Objects};
-use crate::order::{gives_guards, is_route};
+use crate::order::is_route;
 use admission::Admitted;
 use coracle_client::back_off::BackOff;
 use coracle_client::informer::{self, Event, Scope};
@@ -89,7 +90,9 @@ struct Outdated {
     path: PathBuf,
     status: Status,
     ids: Vec<ObjectId>,
-    guards: GuardHandover,
+    /// The objects that still have old guards, in their final form.
+    partial: Vec<Value>,
+    errors: Vec<ObjectError>,
 }
 
 /// An entry of a folder, or one that was there before.
@@ -230,35 +233,17 @@ impl Sync {
         self.found = valid.collect();
         let members = self.members().await?;
         let node = self.settings.node.clone();
+        let mut guards = Box::pin(self.plan_guards(&items, &members)).await;
         let (mut outdated, mut removed) = (Vec::new(), Vec::new());
         for item in &items {
             let path = item.path.display().to_string();
-            let location = Location {
-                node: &node,
-                path: &path,
-                mount_point: item.mount_point,
-            };
-            let found = match &item.found {
-                OwnedFound::Entry(Ok(checksum)) => Found::Valid(checksum),
-                OwnedFound::Entry(Err(problem)) => Found::Invalid(problem),
-                OwnedFound::Unknown(problem) => Found::Unknown(problem),
-                OwnedFound::Gone => Found::Gone,
-            };
-            let status = self
-                .manifests
-                .get(&item.name)
-                .map(|manifest| &manifest.status);
-            let applied = self.applied.get(&item.path);
-            let is_new =
-                matches!(found, Found::Valid(now) if applied.is_none_or(|before| before != now));
-            let step = decide(location, found, status, is_new, |node| {
-                members.contains(node)
-            });
-            let status = status.cloned().unwrap_or_default();
-            match step {
+            let manifest = self.manifests.get(&item.name);
+            let status = manifest.map(|known| known.status.clone());
+            let status = status.unwrap_or_default();
+            match self.step(item, &members) {
                 Step::Nothing => {}
                 Step::Record(source) => {
-                    if matches!(found, Found::Invalid(_)) {
+                    if matches!(item.found, OwnedFound::Entry(Err(_))) {
                         self.record_refusals(&status.objects, &[]).await?;
                     }
                     let mut status = status;
@@ -272,15 +257,16 @@ impl Sync {
                 }
                 Step::Apply(source) => {
                     if self.is_due(&item.name, &source.checksum) {
-                        outdated.extend(self.apply(item, source, status, quiet_at).await?);
+                        let applying = self.apply(item, source, status, quiet_at, &mut guards);
+                        outdated.extend(applying.await?);
                     }
                 }
                 Step::Remove => removed.push(item),
             }
         }
         for one in outdated {
-            if one.ids.is_empty() || quiet_at <= Instant::now() {
-                self.finish(one).await?;
+            if one.ids.is_empty() || !one.errors.is_empty() || quiet_at <= Instant::now() {
+                self.finish(one, &mut guards).await?;
             } else {
                 // Until then the entry counts as not applied, and is applied again.
                 self.wake_at(quiet_at);
@@ -298,6 +284,31 @@ impl Sync {
             .retain(|name, _| names.contains(name.as_str()));
         self.sweep().await?;
         Ok(self.next)
+    }
+
+    fn step(&self, item: &Item<'_>, members: &BTreeSet<String>) -> Step {
+        let path = item.path.display().to_string();
+        let location = Location {
+            node: &self.settings.node,
+            path: &path,
+            mount_point: item.mount_point,
+        };
+        let found = match &item.found {
+            OwnedFound::Entry(Ok(checksum)) => Found::Valid(checksum),
+            OwnedFound::Entry(Err(problem)) => Found::Invalid(problem),
+            OwnedFound::Unknown(problem) => Found::Unknown(problem),
+            OwnedFound::Gone => Found::Gone,
+        };
+        let status = self
+            .manifests
+            .get(&item.name)
+            .map(|manifest| &manifest.status);
+        let applied = self.applied.get(&item.path);
+        let is_new =
+            matches!(found, Found::Valid(now) if applied.is_none_or(|before| before != now));
+        decide(location, found, status, is_new, |node| {
+            members.contains(node)
+        })
     }
 
     async fn load_manifests(&mut self) -> Result<(), ClientError> {
@@ -335,12 +346,6 @@ impl Sync {
                 found: OwnedFound::Entry(entry.content.clone()),
             }));
         }
-        // A guard may move from a route to the Gateway of another entry.
-        items.sort_by_cached_key(|item| {
-            let manifest = self.manifests.get(&item.name);
-            !manifest.is_some_and(|known| known.status.objects.iter().any(gives_guards))
-        });
-
         let present: BTreeSet<PathBuf> = items.iter().map(|item| item.path.clone()).collect();
         let own = |one: &&Source| one.node == self.settings.node;
         let known = self
@@ -455,6 +460,7 @@ impl Sync {
         source: Source,
         mut status: Status,
         quiet_at: Instant,
+        guards: &mut GuardHandover,
     ) -> Result<Option<Outdated>, ClientError> {
         let path = item.path.clone();
         let reading = coracle_containment::spawn_blocking(move || Reader::default().render(&path));
@@ -509,55 +515,80 @@ impl Sync {
             self.write(&item.name, status.clone()).await?;
         }
         let mut api = Objects::new(&self.client, &item.name);
-        let mut guards = GuardHandover::default();
+        let mut partial = Vec::new();
         for object in accepted {
-            let id = ObjectId::of(&object);
-            let result = match guards.first_write(&mut api, object).await {
-                Ok(object) => api.apply(object).await,
+            let result = match guards.first_write(&object) {
+                Ok(first) => api.apply(first).await,
                 Err(error) => Err(error),
             };
-            errors.extend(result.inspect_err(|error| guards.failed(&id, error)).err());
+            guards.record_write(&object, result.as_ref().err());
+            errors.extend(result.err());
+            partial.extend(guards.is_partial(&object).then_some(object));
         }
         if errors.is_empty() {
             errors.extend(api.execute(&planned.steps).await.err());
         }
         status
             .set_warnings(&[warnings, rendered.warnings, planned.warnings, api.warnings].concat());
-        let mut outdated = Outdated {
+        let outdated = Outdated {
             name: item.name.clone(),
             path: item.path.clone(),
             status,
             ids: outdated,
-            guards,
+            partial,
+            errors,
         };
-        if errors.is_empty() {
+        // An error does not delay the last write of a guard that has moved.
+        if outdated.errors.is_empty() || !outdated.partial.is_empty() {
             return Ok(Some(outdated));
         }
-
-        // The error of another kind must not delay a guard's new value, but it keeps the outdated routes.
-        if !outdated.ids.iter().any(is_route) {
-            errors.extend(self.remove_old_guards(&mut outdated).await);
-        }
-        self.report(outdated, errors).await?;
+        self.report(outdated).await?;
         Ok(None)
     }
 
-    /// Removes what an entry does not have any more, and writes that it is complete.
-    async fn finish(&mut self, mut outdated: Outdated) -> Result<(), ClientError> {
-        let ids = std::mem::take(&mut outdated.ids);
-        let left = self.remove_objects(&outdated.name, ids.clone()).await;
-        let is_left = |id: &ObjectId| left.iter().any(|(one, _)| one == id);
-        let objects = &mut outdated.status.objects;
-        objects.retain(|id| !ids.contains(id) || is_left(id));
+    /// Removes the selected ones of the outdated objects, unless the entry has an error.
+    async fn prune(
+        &self,
+        outdated: &mut Outdated,
+        guards: &mut GuardHandover,
+        is_selected: fn(&ObjectId) -> bool,
+    ) {
+        if !outdated.errors.is_empty() {
+            return;
+        }
 
-        for (id, error) in &left {
-            outdated.guards.failed(id, error);
+        let ids: Vec<ObjectId> = outdated.ids.extract_if(.., |id| is_selected(id)).collect();
+        let left = self.remove_objects(&outdated.name, ids.clone()).await;
+        let error_of = |id: &ObjectId| {
+            let found = left.iter().find(|(other, _)| other == id);
+            found.map(|(_, error)| error)
+        };
+        for id in &ids {
+            guards.record_removal(id, error_of(id));
         }
-        let mut errors: Vec<ObjectError> = left.into_iter().map(|(_, error)| error).collect();
-        errors.extend(self.remove_old_guards(&mut outdated).await);
-        if !errors.is_empty() {
-            return self.report(outdated, errors).await;
+
+        let objects = &mut outdated.status.objects;
+        objects.retain(|id| !ids.contains(id) || error_of(id).is_some());
+        outdated.errors = left.into_iter().map(|(_, error)| error).collect();
+    }
+
+    /// Removes what an entry does not have any more, and writes that it is complete.
+    async fn finish(
+        &mut self,
+        mut outdated: Outdated,
+        guards: &mut GuardHandover,
+    ) -> Result<(), ClientError> {
+        // An outdated route may need an old guard, and an old guard may need an outdated Secret.
+        if !outdated.partial.is_empty() {
+            self.prune(&mut outdated, guards, is_route).await;
+            let errors = self.remove_old_guards(&outdated, guards).await;
+            outdated.errors.extend(errors);
         }
+        self.prune(&mut outdated, guards, |_| true).await;
+        if !outdated.errors.is_empty() {
+            return self.report(outdated).await;
+        }
+
         let Outdated {
             name,
             path,
@@ -575,15 +606,12 @@ impl Sync {
         Ok(())
     }
 
-    async fn report(
-        &mut self,
-        outdated: Outdated,
-        errors: Vec<ObjectError>,
-    ) -> Result<(), ClientError> {
+    async fn report(&mut self, outdated: Outdated) -> Result<(), ClientError> {
         let Outdated {
             name,
             path,
             mut status,
+            errors,
             ..
         } = outdated;
         if self.failed(&name, &status.checksum, &errors) {

@@ -1,6 +1,6 @@
 //! Removes the objects of entries that vanished or changed.
 
-use super::{JSON, Outdated, Sync};
+use super::{JSON, Sync};
 use crate::dependencies;
 use crate::manifest::{COLLECTION, Manifest, ObjectId, Progress, RELEASE};
 use crate::objects::{ObjectError, Objects};
@@ -33,15 +33,6 @@ impl Sync {
         let others = others.filter(|other| other.metadata.name != name);
         let others: Vec<&Manifest> = others.collect();
         Objects::new(&self.client, name).remove(ids, &others).await
-    }
-
-    pub(super) async fn remove_old_guards(&self, outdated: &mut Outdated) -> Vec<ObjectError> {
-        let mut api = Objects::new(&self.client, &outdated.name);
-        let mut errors = Vec::new();
-        for object in std::mem::take(&mut outdated.guards).last_writes() {
-            errors.extend(api.apply(object).await.err());
-        }
-        errors
     }
 
     /// Removes what kept objects have needed until they were deleted.

@@ -87,11 +87,16 @@ pub fn patch(live: &Value) -> Value {
         }
     }
 
-    entries.push(json!({
-        "manager": FIELD_MANAGER, "operation": "Apply", "apiVersion": live.field("apiVersion"),
-        "fieldsType": "FieldsV1", "fieldsV1": fields,
-    }));
+    entries.push(own_entry(live, &fields));
     json!({"metadata": {"managedFields": entries}})
+}
+
+/// The entry of `managedFields` which says that a release has applied `fields`.
+pub fn own_entry(object: &Value, fields: &Value) -> Value {
+    json!({
+        "manager": FIELD_MANAGER, "operation": "Apply", "apiVersion": object.field("apiVersion"),
+        "fieldsType": "FieldsV1", "fieldsV1": fields,
+    })
 }
 
 /// The API copies `serviceAccountName` to its alias `serviceAccount`, and back when the first is removed.

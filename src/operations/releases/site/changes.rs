@@ -11,7 +11,7 @@ use super::{adoption, node_ports, removal, versions};
 use coracle_channel::pod_specs::{is_job, name_of, spec_checksum, template};
 use coracle_channel::site_objects::{get, send};
 use coracle_client::{Client, ClientError, PatchType, object_path};
-use coracle_manifests::guard_handover::GuardHandover;
+use coracle_manifests::guard_handover::{GuardHandover, is_own_entry, lost_guards};
 use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::{FIELD_MANAGER, ObjectError, Objects};
 use coracle_object::conditions::has_condition;
@@ -28,6 +28,8 @@ pub struct Changes<'a> {
     client: &'a Client,
     plan: &'a Plan,
     api: Objects<'a>,
+    /// The objects that the last round of the rollback has left because they wait for another one.
+    waiting: Vec<ObjectId>,
 }
 
 impl<'a> Changes<'a> {
@@ -36,6 +38,7 @@ impl<'a> Changes<'a> {
             client,
             plan,
             api: Objects::new(client, RELEASE),
+            waiting: Vec::new(),
         }
     }
 
@@ -90,19 +93,19 @@ impl<'a> Changes<'a> {
         objects.retain(|object| !overlap.postpones(object));
         objects.sort_by_key(|object| (text(object, "/kind") != "Namespace", !is_policy(object)));
 
-        let mut guards = GuardHandover::default();
+        let is_adopted = |live: &Value| self.takes_all_fields(&ObjectId::of(live), live);
+        let mut guards = self.plan_guards(&objects, &left, is_adopted).await;
         let mut first_error = None;
-        for object in objects {
+        for object in &objects {
             stored.confirm().await?;
-            let marked = overlap.marked(self.plan, object);
-            let result = match guards.first_write(&mut self.api, marked).await {
+            let result = match guards.first_write(&overlap.marked(self.plan, object)) {
                 Ok(first) => self.apply_one(first).await,
                 Err(error) => Err(error),
             };
+            guards.record_write(object, result.as_ref().err());
             match result {
                 Err(error) if error.is_final && left.is_empty() => return Ok(Some(error)),
                 Err(error) => {
-                    guards.failed(&ObjectId::of(object), &error);
                     first_error = first_error.or(Some(ObjectError {
                         is_final: false,
                         ..error
@@ -111,17 +114,35 @@ impl<'a> Changes<'a> {
                 Ok(()) => {}
             }
         }
-        if let Some(error) = first_error.or(left.into_iter().next()) {
-            return Ok(Some(error));
-        }
 
-        for object in guards.last_writes() {
+        let mut first_error = first_error.or(left.into_iter().next().map(|(_, error)| error));
+        objects.retain(|object| guards.is_partial(object));
+        for object in objects {
             stored.confirm().await?;
-            if let Err(error) = self.apply_one(object).await {
-                return Ok(Some(error));
-            }
+            let result = match guards.check_last_write(object) {
+                Ok(()) => self.apply_one(object.clone()).await,
+                Err(error) => Err(error),
+            };
+            guards.record_write(object, result.as_ref().err());
+            first_error = first_error.or(result.err());
         }
-        Ok(None)
+        Ok(first_error)
+    }
+
+    /// `left` has the objects that could not be deleted.
+    async fn plan_guards(
+        &self,
+        objects: &[&Value],
+        left: &[(ObjectId, ObjectError)],
+        is_replaced: impl Fn(&Value) -> bool,
+    ) -> GuardHandover {
+        let ids: Vec<ObjectId> = left.iter().map(|(id, _)| id.clone()).collect();
+        let mut guards =
+            Box::pin(GuardHandover::plan(self.client, objects, &ids, is_replaced)).await;
+        for (id, error) in left {
+            guards.record_removal(id, Some(error));
+        }
+        guards
     }
 
     /// Carries out the switches whose backends are ready, and takes them off the list.
@@ -140,7 +161,7 @@ impl<'a> Changes<'a> {
                 continue;
             }
 
-            if let Some(error) = removal::at_once(&mut self.api, &switch.replaces)
+            if let Some((_, error)) = removal::at_once(&mut self.api, &switch.replaces)
                 .await
                 .pop()
             {
@@ -194,13 +215,19 @@ impl<'a> Changes<'a> {
         result
     }
 
+    /// Whether the release takes over the fields of other managers before it applies the object.
+    fn takes_all_fields(&self, id: &ObjectId, live: &Value) -> bool {
+        let is_adopted = self.plan.adopted.iter().any(|other| other.is_same(id));
+        adoption::KINDS.contains(&id.kind.as_str())
+            && (is_adopted && !is_from_release(live) || adoption::was_replaced(live))
+    }
+
     async fn adopt(&mut self, id: &ObjectId) -> Result<(), ClientError> {
         let with_owners = self.client.clone().with_managed_fields();
         if adoption::KINDS.contains(&id.kind.as_str())
             && let Some(path) = self.api.path(id).await?
             && let Some(live) = get(&with_owners, &path).await?
-            && (self.plan.adopted.contains(id) && !is_from_release(&live)
-                || adoption::was_replaced(&live))
+            && self.takes_all_fields(id, &live)
         {
             self.patch(&path, &adoption::patch(&live)).await?;
         }
@@ -240,13 +267,14 @@ impl<'a> Changes<'a> {
         Ok(found)
     }
 
-    /// Names the finalizer of an object in `saved`, if finalizers hold all of them.
+    /// Names the finalizer of an object in `saved`, if finalizers hold all that do not wait for another one.
     pub async fn held_by_finalizers(
         &mut self,
         saved: &[Value],
     ) -> Result<Option<ObjectError>, ClientError> {
         let mut held = None;
-        for id in saved.iter().map(ObjectId::of) {
+        let ids = saved.iter().map(ObjectId::of);
+        for id in ids.filter(|id| !self.waiting.contains(id)) {
             let Some(cause) = self
                 .api
                 .get(&id)
@@ -320,35 +348,52 @@ impl<'a> Changes<'a> {
             tracing::warn!("cannot free node ports for the rollback: {error}");
         }
 
-        let mut guards = GuardHandover::default();
+        let objects: Vec<&Value> = saved.iter().collect();
+        let mut guards = self.plan_guards(&objects, &left, |_| true).await;
         let mut errors = Vec::new();
+        let mut partial = Vec::new();
+        self.waiting.clear();
         for object in std::mem::take(saved) {
             stored.confirm().await?;
-            let result = match guards.first_write(&mut self.api, object.clone()).await {
-                Ok(first) => self.restore_fully(first).await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = result {
-                guards.failed(&ObjectId::of(&object), &error);
+            let first = guards.first_write(&object);
+            let first = first.map(|first| owning_kept_guards(first, &object));
+            if let Err(error) = self.restore_in_turn(&mut guards, &object, first).await {
                 errors.push(error);
-            } else if !guards.postponed().contains(&object) {
-                continue;
+                saved.push(object);
+            } else if guards.is_partial(&object) {
+                partial.push(object.clone());
+                saved.push(object);
             }
-            saved.push(object);
         }
 
-        // An object that the trial has left may be a route.
-        if left.is_empty() {
-            for object in guards.last_writes() {
-                stored.confirm().await?;
-                match self.restore_fully(object.clone()).await {
-                    Ok(()) => saved.retain(|other| *other != object),
-                    Err(error) => errors.push(error),
-                }
+        for object in partial {
+            stored.confirm().await?;
+            let last = guards.check_last_write(&object).map(|()| object.clone());
+            match self.restore_in_turn(&mut guards, &object, last).await {
+                Ok(()) => saved.retain(|other| *other != object),
+                Err(error) => errors.push(error),
             }
         }
-        errors.extend(left);
+        errors.extend(left.into_iter().map(|(_, error)| error));
         Ok(errors)
+    }
+
+    /// `write` is the form in which `object` is restored now, or what it waits for.
+    async fn restore_in_turn(
+        &mut self,
+        guards: &mut GuardHandover,
+        object: &Value,
+        write: Result<Value, ObjectError>,
+    ) -> Result<(), ObjectError> {
+        let result = match write {
+            Ok(form) => self.restore_fully(form).await,
+            Err(error) => {
+                self.waiting.push(ObjectId::of(object));
+                Err(error)
+            }
+        };
+        guards.record_write(object, result.as_ref().err());
+        result
     }
 
     /// Like [`Self::restore`], but an object that has to wait is an error.
@@ -475,6 +520,27 @@ impl<'a> Changes<'a> {
         }
         Ok(())
     }
+}
+
+/// Adds the guards that `first` keeps from the trial to the release's fields. If the rollback ends early, the next apply
+/// can then remove them.
+fn owning_kept_guards(mut first: Value, saved: &Value) -> Value {
+    let kept = lost_guards(&first, saved);
+    if kept.is_empty() {
+        return first;
+    }
+
+    let mut entries = list(saved, "/metadata/managedFields").to_vec();
+    let own = entries.extract_if(.., |entry| is_own_entry(entry)).next();
+    let mut own = own.unwrap_or_else(|| adoption::own_entry(saved, &json!({})));
+    for key in kept {
+        let field = format!("f:{key}");
+        let path = ["fieldsV1", "f:metadata", "f:annotations", field.as_str()];
+        own.set(path, json!({}));
+    }
+    entries.push(own);
+    first.set(["metadata", "managedFields"], entries);
+    first
 }
 
 fn is_stuck(pod: &Value, set: &Value) -> bool {

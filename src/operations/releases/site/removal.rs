@@ -90,8 +90,8 @@ async fn has_pods(client: &Client, workload: &Value) -> Result<bool, ClientError
         .any(|pod| !coracle_object::pod::is_finished(text(pod, "/status/phase"))))
 }
 
-/// Deletes each object regardless of the others. Returns the errors of those whose deletion has not begun.
-pub async fn at_once(api: &mut Objects<'_>, ids: &[ObjectId]) -> Vec<ObjectError> {
+/// Deletes each object regardless of the others. Returns those whose deletion has not begun, and why.
+pub async fn at_once(api: &mut Objects<'_>, ids: &[ObjectId]) -> Vec<(ObjectId, ObjectError)> {
     let mut errors = Vec::new();
     for id in ids {
         if let Some((_, error)) = api.remove(vec![id.clone()], &[]).await.pop()
@@ -99,7 +99,7 @@ pub async fn at_once(api: &mut Objects<'_>, ids: &[ObjectId]) -> Vec<ObjectError
                 live.is_none_or(|live| present(&live, "/metadata/deletionTimestamp"))
             })
         {
-            errors.push(error);
+            errors.push((id.clone(), error));
         }
     }
     errors

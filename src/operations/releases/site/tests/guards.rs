@@ -6,6 +6,7 @@ use crate::site::overlap::Overlap;
 use crate::site::store::Stored;
 use axum::body::Body;
 use coracle_client::{Client, ClientError, Transport};
+use coracle_manifests::objects::FIELD_MANAGER;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response};
 use serde_json::{Value, json};
@@ -32,6 +33,7 @@ impl Cluster {
     fn answer(&mut self, method: &Method, path: &str, body: Value) -> (u16, Value) {
         if path == "/apis/gateway.networking.k8s.io/v1" {
             let resources = json!([
+                {"kind": "ReferenceGrant", "name": "referencegrants", "namespaced": true},
                 {"kind": "Gateway", "name": "gateways", "namespaced": true},
                 {"kind": "HTTPRoute", "name": "httproutes", "namespaced": true},
             ]);
@@ -43,13 +45,20 @@ impl Cluster {
         let Some(object) = objects.find(|object| object["metadata"]["name"] == name) else {
             return (404, json!({}));
         };
-        if method == Method::GET || body["kind"].is_null() {
+        if method == Method::DELETE {
+            return (503, json!({}));
+        }
+        if method == Method::GET {
+            return (200, object.clone());
+        }
+        if body["kind"].is_null() {
+            object["metadata"]["managedFields"] = body["metadata"]["managedFields"].clone();
             return (200, object.clone());
         }
         if body["kind"] == self.refused_kind {
             return (503, json!({}));
         }
-        object.clone_from(&body);
+        *object = owned(body.clone());
         self.was_open |= self.guarded_kinds().is_empty();
         (200, body)
     }
@@ -75,6 +84,33 @@ impl Transport for FakeApi {
     }
 }
 
+/// The object as a release has applied it.
+fn owned(mut object: Value) -> Value {
+    let mut entry = json!({"manager": FIELD_MANAGER, "operation": "Apply"});
+    for key in object["metadata"]["annotations"]
+        .as_object()
+        .unwrap()
+        .keys()
+    {
+        entry["fieldsV1"]["f:metadata"]["f:annotations"][format!("f:{key}")] = json!({});
+    }
+    object["metadata"]["managedFields"] = json!([entry]);
+    object
+}
+
+fn guarded(mut object: Value) -> Value {
+    object["metadata"]["annotations"][GUARD] = json!("users");
+    object
+}
+
+fn live(objects: Vec<Value>) -> Vec<Value> {
+    objects.into_iter().map(owned).collect()
+}
+
+fn gateway(name: &str) -> Value {
+    of_gateway_api("Gateway", name, &json!({"gatewayClassName": "class"}))
+}
+
 /// A Gateway and its route, of which the kind `holder` has the guard.
 fn objects(holder: &str) -> Vec<Value> {
     let gateway = of_gateway_api("Gateway", "door", &Value::Null);
@@ -93,12 +129,12 @@ async fn neither_a_trial_nor_its_rollback_opens_a_route_whose_guard_moves() {
             [(false, false), (false, true), (true, false), (true, true)]
         {
             let plan = if is_rollback {
-                plan(objects(to), objects(from))
+                plan(live(objects(to)), objects(from))
             } else {
-                plan(objects(from), objects(to))
+                plan(live(objects(from)), objects(to))
             };
             let cluster = Arc::new(Mutex::new(Cluster {
-                objects: objects(from),
+                objects: live(objects(from)),
                 ..Cluster::default()
             }));
             let client = Client::new(FakeApi(cluster.clone()));
@@ -125,4 +161,79 @@ async fn neither_a_trial_nor_its_rollback_opens_a_route_whose_guard_moves() {
         }
     }
     assert_eq!(failures, [""; 0]);
+}
+
+struct Rollback {
+    cluster: Vec<Value>,
+    /// The names of the objects that are not restored.
+    left: String,
+    awaits_finalizer: bool,
+}
+
+/// Runs one round of the rollback from `trial` to `before`. The API deletes nothing.
+async fn roll_back(before: Vec<Value>, trial: Vec<Value>, refused_kind: &'static str) -> Rollback {
+    let plan = plan(live(before), trial.clone());
+    let cluster = Arc::new(Mutex::new(Cluster {
+        objects: live(trial),
+        refused_kind,
+        was_open: false,
+    }));
+    let client = Client::new(FakeApi(cluster.clone()));
+    let stored = Stored::parse(&client, None).unwrap();
+    let mut changes = Changes::new(&client, &plan);
+    let mut saved = plan.saved.clone();
+
+    let errors = changes.undo(&stored, &mut saved).await.unwrap();
+    let held = changes.held_by_finalizers(&saved).await.unwrap();
+    let names = saved
+        .iter()
+        .filter_map(|object| object["metadata"]["name"].as_str());
+    Rollback {
+        cluster: cluster.lock().unwrap().objects.clone(),
+        left: names.collect::<Vec<_>>().join(" "),
+        awaits_finalizer: errors.len() == saved.len() && held.is_some(),
+    }
+}
+
+#[tokio::test]
+#[rustfmt::skip]
+async fn a_rollback_waits_only_for_the_object_that_takes_a_guard() {
+    let (old, new) = (|| route("web", "door", "old"), || route("web", "door", "new"));
+    let grant = || of_gateway_api("ReferenceGrant", "grant", &Value::Null);
+    let other_class = || of_gateway_api("Gateway", "door", &json!({"gatewayClassName": "other"}));
+    let mut failures = Vec::new();
+    for (case, before, trial, refused_kind, left) in [
+        ("its Gateway fails", vec![gateway("door"), old()], vec![other_class(), new()], "Gateway", "door"),
+        ("another Gateway fails", vec![guarded(gateway("gate")), old()], vec![gateway("gate"), guarded(new())], "Gateway", "gate"),
+        ("its route fails", vec![gateway("door"), old()], vec![guarded(gateway("door")), new()], "HTTPRoute", "web"),
+        ("another route fails", vec![gateway("gate"), guarded(old())], vec![guarded(gateway("gate")), new()], "HTTPRoute", "web"),
+        ("another kind stays", vec![gateway("door"), guarded(old())], vec![guarded(gateway("door")), new(), grant()], "", ""),
+        ("the trial's route stays", vec![gateway("door")], vec![guarded(gateway("door")), new()], "", "door"),
+    ] {
+        if roll_back(before, trial, refused_kind).await.left != left {
+            failures.push(case);
+        }
+    }
+    assert_eq!(failures, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_guard_that_a_rollback_has_to_leave_still_belongs_to_the_release() {
+    let rollback = roll_back(objects("HTTPRoute"), objects("Gateway"), "HTTPRoute").await;
+
+    let metadata = &rollback.cluster[0]["metadata"];
+    let fields = &metadata["managedFields"][0]["fieldsV1"]["f:metadata"]["f:annotations"];
+    assert_eq!(metadata["annotations"][GUARD], "users");
+    assert_eq!(fields[format!("f:{GUARD}")], json!({}));
+}
+
+#[tokio::test]
+async fn a_gateway_that_waits_for_a_route_waits_for_its_finalizer() {
+    let mut trial = objects("Gateway");
+    trial[1]["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+    trial[1]["metadata"]["finalizers"] = json!(["example.com/slow"]);
+
+    let rollback = roll_back(objects("HTTPRoute"), trial, "").await;
+    assert_eq!(rollback.left, "door web");
+    assert!(rollback.awaits_finalizer);
 }
