@@ -2,11 +2,12 @@
 //!
 //! An Ingress has its guards in itself. A route also gets them from its Gateway and from policies.
 
+use super::overlap::before;
 use super::plan::Plan;
 use coracle_channel::pod_specs::{name, name_of};
 use coracle_diagnosis::problem::ObjectName;
 use coracle_ingress_rules::gateway::{GROUP, Kind};
-use coracle_manifests::guard_handover::lost_guards;
+use coracle_manifests::guard_handover::{inherits, lost_guards, with_foreign_guards};
 use coracle_manifests::manifest::ObjectId;
 use coracle_object::json_fields::{Fields, list, text};
 use serde_json::Value;
@@ -71,8 +72,7 @@ fn may_guard_less(plan: &Plan, object: &Value) -> bool {
     if !is_gateway && !may_guard_routes(object) {
         return false;
     }
-    let mut saved = plan.saved.iter();
-    let Some(before) = saved.find(|saved| name_of(&ObjectId::of(saved)) == name_of(&id)) else {
+    let Some(before) = before(plan, object) else {
         return false;
     };
 
@@ -82,6 +82,21 @@ fn may_guard_less(plan: &Plan, object: &Value) -> bool {
     !lost_guards(before, object).is_empty()
 }
 
+/// The guards that the release's GatewayClasses lose or change, each with its class.
+fn lost_class_guards(plan: &Plan) -> Vec<(ObjectId, &str)> {
+    let mut lost = Vec::new();
+    for class in &plan.objects {
+        let id = ObjectId::of(class);
+        if kind(&id) == Some(Kind::GatewayClass)
+            && let Some(before) = before(plan, class)
+        {
+            let keys = lost_guards(before, &with_foreign_guards(class.clone(), before));
+            lost.extend(keys.into_iter().map(|key| (id.clone(), key)));
+        }
+    }
+    lost
+}
+
 /// The old routes that keep their guards while the release is applied. Others must not outlast its beginning.
 pub fn stay_guarded(plan: &Plan) -> impl Fn(&Value) -> bool {
     let objects = plan.objects.iter();
@@ -89,10 +104,17 @@ pub fn stay_guarded(plan: &Plan) -> impl Fn(&Value) -> bool {
         .filter(|object| may_guard_less(plan, object))
         .collect();
 
+    let of_classes = lost_class_guards(plan);
+    // The old form of a Gateway comes first.
+    let gateways: Vec<&Value> = (plan.saved.iter().chain(&plan.objects))
+        .filter(|object| kind(&ObjectId::of(object)) == Some(Kind::Gateway))
+        .collect();
+
     // Only a policy's own controller knows which routes it selects.
     move |route| {
         let mut weakened = weakened.iter();
         !weakened.any(|guard| may_guard_routes(guard) || has_parent(route, guard))
+            && !(of_classes.iter()).any(|(class, key)| inherits(route, key, class, &gateways))
     }
 }
 

@@ -79,7 +79,7 @@ fn dropped(plan: &Plan) -> impl Iterator<Item = &Value> {
 }
 
 /// `None`: the release creates the object, or leaves it as it is.
-fn before<'a>(plan: &'a Plan, object: &Value) -> Option<&'a Value> {
+pub fn before<'a>(plan: &'a Plan, object: &Value) -> Option<&'a Value> {
     plan.saved.iter().find(|saved| name(saved) == name(object))
 }
 

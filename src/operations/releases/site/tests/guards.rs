@@ -237,3 +237,22 @@ async fn a_gateway_that_waits_for_a_route_waits_for_its_finalizer() {
     assert_eq!(rollback.left, "door web");
     assert!(rollback.awaits_finalizer);
 }
+
+#[test]
+#[rustfmt::skip]
+fn an_old_route_does_not_outlast_the_guard_of_its_class() {
+    let class = |name: &str| of_gateway_api("GatewayClass", name, &Value::Null);
+    let (old, new) = (|| route("old", "door", "web"), || guarded(route("new", "door", "web")));
+    let mut relabelled = class("class");
+    relabelled["metadata"]["labels"]["team"] = json!("shop");
+
+    for (case, before, after, stays) in [
+        ("its class opens", vec![owned(guarded(class("class"))), gateway("door"), old()], vec![class("class"), gateway("door"), new()], false),
+        ("the site has the Gateway", vec![owned(guarded(class("class"))), old()], vec![class("class"), new()], false),
+        ("another class opens", vec![owned(guarded(class("other"))), gateway("door"), old()], vec![class("other"), gateway("door"), new()], true),
+        ("the guard was set by hand", vec![guarded(owned(class("class"))), old()], vec![relabelled, new()], true),
+    ] {
+        let plan = plan(before, after);
+        assert_eq!(!Overlap::of(&plan).retained.is_empty(), stays, "{case}");
+    }
+}
