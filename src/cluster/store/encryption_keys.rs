@@ -4,11 +4,11 @@
 //! XChaCha20-Poly1305. It can only be decrypted in the context it was encrypted for. Plain `postcard` values that start
 //! with a number never start with `MARK`, which is a number in a needlessly long encoding.
 
-use super::cipher::{self, KEY_BYTES};
 use super::disk::{Disk, Reader};
 use super::engine::EngineError;
 use super::key_encryption_key::KeyEncryptionKey;
 use bytes::Bytes;
+use coracle_cipher::{self as cipher, KEY_BYTES};
 use coracle_node_health::storage::report_repair;
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use parking_lot::RwLock;

@@ -1,9 +1,9 @@
 //! The key-encryption key: kept outside this node's disk, for example on a USB stick. It encrypts the file with the
 //! keys of Secrets, so that the disk alone reveals none.
 
-use super::cipher;
 use super::encryption_keys::{NONCE_BYTES, random};
 use super::engine::EngineError;
+use coracle_cipher as cipher;
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io::Read;

@@ -15,7 +15,6 @@
 
 mod apply;
 mod cache_estimate;
-mod cipher;
 pub mod digest_engine;
 pub mod disk;
 pub mod encrypted_engine;

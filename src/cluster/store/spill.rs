@@ -3,12 +3,12 @@
 //! It has no name, so a crash leaves nothing behind. Its rows are encrypted with a key that is only in memory, because
 //! some are Secrets.
 
-use super::cipher::{self, KEY_BYTES, NONCE_BYTES};
 use super::disk::{Disk, DiskFile};
 use super::encryption_keys::random;
 use super::engine::EngineError;
 use super::rows::Row;
 use bytes::Bytes;
+use coracle_cipher::{self as cipher, KEY_BYTES, NONCE_BYTES};
 use std::path::PathBuf;
 use std::sync::Arc;
 

@@ -3,8 +3,7 @@
 //! The file has [`MARK`], the key's ID (u32, little-endian) and a nonce, then the stream encrypted with XChaCha20. The
 //! stream's own checksum detects damage. Each file is written once from its start, with its own nonce.
 
-use chacha20::XChaCha20;
-use chacha20::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
+use coracle_cipher::KeyStream;
 use coracle_store::disk::{Disk, IncomingFile, Reader};
 use coracle_store::encryption_keys::{EncryptionKeys, NONCE_BYTES, random};
 use coracle_store::engine::EngineError;
@@ -22,7 +21,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// An encrypted file, read and written at positions of the plain stream.
 pub struct EncryptedFile {
     file: Box<dyn IncomingFile>,
-    cipher: XChaCha20,
+    cipher: KeyStream,
     position: u64,
 }
 
@@ -47,15 +46,9 @@ impl EncryptedFile {
         file.write_all(&nonce).await?;
         Ok(EncryptedFile {
             file,
-            cipher: XChaCha20::new(&key.into(), &nonce.into()),
+            cipher: KeyStream::new(&key, &nonce),
             position: 0,
         })
-    }
-
-    fn cipher_at_position(&mut self, bytes: &mut [u8]) -> io::Result<()> {
-        let too_long = |_| io::Error::other("the snapshot is too long for its cipher");
-        self.cipher.try_seek(self.position).map_err(too_long)?;
-        self.cipher.try_apply_keystream(bytes).map_err(too_long)
     }
 }
 
@@ -70,7 +63,7 @@ impl AsyncRead for EncryptedFile {
         ready!(Pin::new(&mut this.file).poll_read(cx, buf))?;
         let read = buf.filled_mut().split_at_mut(before).1;
         let length = read.len() as u64;
-        let done = this.cipher_at_position(read);
+        let done = this.cipher.apply(this.position, read);
         this.position += length;
         Poll::Ready(done)
     }
@@ -84,7 +77,7 @@ impl AsyncWrite for EncryptedFile {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let mut piece = buf.get(..CHUNK_BYTES).unwrap_or(buf).to_vec();
-        this.cipher_at_position(&mut piece)?;
+        this.cipher.apply(this.position, &mut piece)?;
         let written = ready!(Pin::new(&mut this.file).poll_write(cx, &piece))?;
         this.position += written as u64;
         Poll::Ready(Ok(written))
@@ -117,7 +110,8 @@ impl AsyncSeek for EncryptedFile {
 /// Decrypts the stream of a file while reading it.
 pub struct EncryptedReader {
     file: BufReader<Reader>,
-    cipher: XChaCha20,
+    cipher: KeyStream,
+    position: u64,
 }
 
 impl EncryptedReader {
@@ -132,7 +126,8 @@ impl EncryptedReader {
         let key = keys.find(id)?;
         Ok(EncryptedReader {
             file,
-            cipher: XChaCha20::new(&key.into(), &nonce.into()),
+            cipher: KeyStream::new(&key, &nonce),
+            position: 0,
         })
     }
 }
@@ -141,9 +136,8 @@ impl Read for EncryptedReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let length = self.file.read(into)?;
         let read = into.get_mut(..length).ok_or(io::ErrorKind::InvalidData)?;
-        self.cipher
-            .try_apply_keystream(read)
-            .map_err(|_| io::Error::other("the snapshot is too long for its cipher"))?;
+        self.cipher.apply(self.position, read)?;
+        self.position += length as u64;
         Ok(length)
     }
 }

@@ -1,4 +1,10 @@
 //! XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha, section 2.3) on ring's ChaCha20-Poly1305, which has code in assembly.
+//!
+//! This is a crate of its own so that every build optimises it: generic code gets the level of the crate that uses it.
+
+mod stream;
+
+pub use stream::KeyStream;
 
 use chacha20::R20;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
