@@ -5,7 +5,9 @@
 # A change to these starts a new cache, so that nothing outdated piles up.
 cache_key() {
   { grep '^checksum' Cargo.lock
-    cat Cargo.toml rust-toolchain.toml .cargo/config.toml cross/*.patch tests/runner/tools.sh /etc/os-release
+    # A new crate of ours changes no dependency.
+    sed '/^coracle-/d' Cargo.toml
+    cat rust-toolchain.toml .cargo/config.toml cross/*.patch tests/runner/tools.sh /etc/os-release
   } | sha256sum | cut -c 1-16
 }
 
