@@ -22,5 +22,5 @@ for scenario in workloads jobs; do
   mkdir "$work"/{card,memory}/$scenario
   before=$(sectors)
   "$program" "$scenario" "$work/memory/$scenario" "$work/card/$scenario"
-  echo "  writes by the device's count  $((($(sectors) - before) * 512 / days / 1000)) kB a day"
+  echo "  written           $((($(sectors) - before) * 512 / days / 1000)) kB a day"
 done

@@ -191,7 +191,7 @@ fn a_power_cut_and_a_damaged_file_cost_only_usage(lab: &mut Lab, receiver: &Rece
         || seen(receiver.states()).contains(&"firing".to_owned())
     ));
 
-    fs::write(lab.nodes[1].data_dir().join("history/usage"), "rot").unwrap();
+    fs::write(lab.nodes[1].data_dir().join("history/usage-a"), "rot").unwrap();
     lab.nodes[1].up_unready();
     let server = &lab.nodes[0];
     assert!(eventually(|| {

@@ -64,7 +64,8 @@ impl<'de> Deserialize<'de> for Kib {
 /// The figures are those of one pod, so that they compare with its limit: the mean of the pods that ran, and the peak of the
 /// largest. One rule then adds up pods, nodes and times. A board counts as one pod.
 ///
-/// The files have these fields by position, so a change needs a new version in `recorder/file.rs`.
+/// The files have these fields by position, so a change needs a new version in `recorder/file.rs`. Those that rarely
+/// change are neighbours, which lets LZ4 find them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// The running time of all pods together.
@@ -74,18 +75,18 @@ pub struct Usage {
     pub memory_mean: Kib,
     #[serde(rename = "memoryPeakBytes")]
     pub memory_peak: Kib,
-    #[serde(rename = "memoryLimitBytes")]
-    pub memory_limit: Kib,
     #[serde(rename = "cpuMeanMicrocores")]
     pub cpu_mean: u32,
     /// The highest mean between two samples.
     #[serde(rename = "cpuPeakMicrocores")]
     pub cpu_peak: u32,
-    #[serde(rename = "cpuLimitMicrocores")]
-    pub cpu_limit: Option<NonZeroU32>,
     /// A pod's claims, or the used part of a board's data disk.
     #[serde(rename = "diskBytes")]
     pub disk: Kib,
+    #[serde(rename = "memoryLimitBytes")]
+    pub memory_limit: Kib,
+    #[serde(rename = "cpuLimitMicrocores")]
+    pub cpu_limit: Option<NonZeroU32>,
     pub restarts: u32,
 }
 

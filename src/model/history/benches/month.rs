@@ -14,6 +14,7 @@ use std::error::Error;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Instant;
 
 const DAYS: i64 = 33;
@@ -72,6 +73,8 @@ fn problem(workload: &Workload) -> Problem {
 }
 
 fn anonymous_kib() -> Result<u64, Box<dyn Error>> {
+    // A node does this every 30 s.
+    coracle_allocator::heap::trim();
     let status = fs::read_to_string("/proc/self/status")?;
     let line = status
         .lines()
@@ -148,7 +151,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         if second % 60 == 0 {
             let problems = failing.map(problem);
             recorder.set_problems(now, problems.collect(), &|_| true);
+            let written = recorder.written_bytes();
             recorder.save(60);
+            // In a node's pauses, the file system also writes its own blocks.
+            if recorder.written_bytes() != written {
+                Command::new("sync")
+                    .arg("--file-system")
+                    .arg(&card_dir)
+                    .status()?;
+            }
         }
     }
     let busy = began.elapsed();
@@ -157,10 +168,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("  anonymous memory  {} KiB", anonymous_kib()? - empty_kib);
     println!("  run directory     {} KiB", directory_kib(&run_dir)?);
     println!("  on the card       {} KiB", directory_kib(&card_dir)?);
-    println!(
-        "  writes by its own count  {} kB a day",
-        recorder.written_bytes() / DAYS as u64 / 1000
-    );
     println!(
         "  busy              {:.4} % of the time",
         busy.as_secs_f64() * 100.0 / (DAYS * DAY) as f64

@@ -1,7 +1,11 @@
-//! The record's files: a version, a CRC-32, and the content in LZ4. Each is replaced as a whole.
+//! The record's files: a version, a CRC-32, a generation, and the content in LZ4.
+//!
+//! A file that the card gets several times a day has two copies, and the older is overwritten in place. Replacing it would
+//! cost ext4 more for its journal than the file has.
 
-use std::io::{self, Read};
-use std::path::Path;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
 
 const MAGIC: &[u8] = b"coracle history 1\n";
 /// Several times what the limits of the record allow, packed or not.
@@ -24,28 +28,106 @@ pub(super) enum ReadError {
     Io(io::Error),
 }
 
-pub(super) fn pack(content: &impl Content) -> io::Result<Vec<u8>> {
-    let packed = lz4_flex::block::compress_prepend_size(&content.encode()?);
-    Ok([MAGIC, &crc32fast::hash(&packed).to_le_bytes(), &packed].concat())
+/// A file's content, compressed.
+pub(super) struct Packed(Vec<u8>);
+
+/// A file whose checksum is right.
+pub(super) struct Checked {
+    /// Counts the writes to both copies.
+    pub generation: u64,
+    packed: Packed,
 }
 
-fn unpack(bytes: &[u8]) -> Option<Vec<u8>> {
-    let (checksum, packed) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
-    let (size, block) = lz4_flex::block::uncompressed_size(packed).ok()?;
-    if crc32fast::hash(packed).to_le_bytes() != *checksum || size > BYTES_MAX {
-        return None;
+impl Packed {
+    pub fn of(content: &impl Content) -> io::Result<Packed> {
+        let encoded = content.encode()?;
+        Ok(Packed(lz4_flex::block::compress_prepend_size(&encoded)))
     }
-    lz4_flex::block::decompress(block, size).ok()
+
+    pub fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The length is there because a copy keeps the end of a longer predecessor.
+    pub fn into_file(self, generation: u64) -> Vec<u8> {
+        let length = (self.0.len() as u32).to_le_bytes();
+        let checksum = checksum(generation, &self.0).to_le_bytes();
+        [
+            MAGIC,
+            &checksum,
+            &generation.to_le_bytes(),
+            &length,
+            &self.0,
+        ]
+        .concat()
+    }
+}
+
+fn checksum(generation: u64, packed: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&generation.to_le_bytes());
+    hasher.update(packed);
+    hasher.finalize()
+}
+
+impl Checked {
+    pub fn read(path: &Path) -> Result<Checked, ReadError> {
+        let mut bytes = Vec::new();
+        let file = File::open(path);
+        match file.and_then(|file| file.take(BYTES_MAX as u64).read_to_end(&mut bytes)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(ReadError::Missing),
+            Err(error) => Err(ReadError::Io(error)),
+            Ok(_) => Checked::parse(&bytes).ok_or(ReadError::Damaged),
+        }
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Checked> {
+        let (stored_checksum, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+        let (generation, rest) = rest.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let generation = u64::from_le_bytes(*generation);
+        let packed = rest.get(..u32::from_le_bytes(*length) as usize)?;
+
+        (checksum(generation, packed).to_le_bytes() == *stored_checksum).then(|| Checked {
+            generation,
+            packed: Packed(packed.to_vec()),
+        })
+    }
+
+    pub fn decode<T: Content>(&self) -> Result<T, ReadError> {
+        let unpack = || {
+            let (size, block) = lz4_flex::block::uncompressed_size(&self.packed.0).ok()?;
+            lz4_flex::block::decompress(block, Some(size).filter(|size| *size <= BYTES_MAX)?).ok()
+        };
+        (unpack().as_deref().and_then(T::decode)).ok_or(ReadError::Damaged)
+    }
 }
 
 pub(super) fn read<T: Content>(path: &Path) -> Result<T, ReadError> {
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path);
-    match file.and_then(|file| file.take(BYTES_MAX as u64).read_to_end(&mut bytes)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(ReadError::Missing),
-        Err(error) => Err(ReadError::Io(error)),
-        Ok(_) => (unpack(&bytes).as_deref())
-            .and_then(T::decode)
-            .ok_or(ReadError::Damaged),
+    Checked::read(path)?.decode()
+}
+
+/// The two copies of a file on the card, the newest whole one first.
+pub(super) fn copies(directory: &Path, name: &str) -> [(PathBuf, Result<Checked, ReadError>); 2] {
+    let mut copies = ["a", "b"].map(|suffix| {
+        let path = directory.join(format!("{name}-{suffix}"));
+        let checked = Checked::read(&path);
+        (path, checked)
+    });
+    copies.sort_by_key(|(_, copy)| std::cmp::Reverse(copy.as_ref().ok().map(|it| it.generation)));
+    copies
+}
+
+/// A power cut during this leaves the other copy.
+pub(super) fn overwrite_older_copy(directory: &Path, name: &str, packed: Packed) -> io::Result<()> {
+    let [(_, newer), (path, older)] = copies(directory, name);
+    let bytes = packed.into_file(newer.map_or(0, |newer| newer.generation.saturating_add(1)));
+    if older.is_err() {
+        // New blocks also mend a bad sector.
+        return coracle_host::replace_private(&path, &bytes);
     }
+
+    let mut file = File::options().write(true).open(path)?;
+    file.write_all(&bytes)?;
+    file.sync_data()
 }

@@ -1,7 +1,7 @@
 //! Loads the record, and writes it to the run directory and the card. All of this blocks.
 
 use super::days::Days;
-use super::file::{self, Content, ReadError};
+use super::file::{self, Content, Packed, ReadError};
 use super::journal::Journal;
 use super::schedule::{self, Urgency};
 use super::{EVENTS_FILE, Recent, Recorder, Settings, Shared, State, USAGE_FILE};
@@ -41,16 +41,20 @@ fn report_saving(subject: &str, directory: &Path, saved: &io::Result<()>) {
     host_problems::set_for(HostCode::HistoryIncomplete, subject, failure);
 }
 
-/// The first whole copy. The names of those that are not go into `damaged`.
-fn load<T: Content>(directories: &[&Path], name: &str, damaged: &mut Vec<String>) -> Option<T> {
-    (directories.iter()).find_map(|directory| match file::read(&directory.join(name)) {
-        Ok(content) => Some(content),
-        Err(ReadError::Missing) => None,
-        Err(ReadError::Damaged | ReadError::Io(_)) => {
-            damaged.push(name.to_owned());
-            None
-        }
-    })
+/// The newest whole copy. If it has passed over one that is not whole, the name goes into `damaged`.
+fn load<T: Content>(settings: &Settings, name: &str, damaged: &mut Vec<String>) -> Option<T> {
+    let mut note = |error: &ReadError| {
+        damaged.extend((!matches!(error, ReadError::Missing)).then(|| name.to_owned()));
+    };
+    if let Ok(content) = file::read(&settings.run_dir.join(name)).inspect_err(&mut note) {
+        return Some(content);
+    }
+
+    // A damaged copy may have been the newer one.
+    let copies = file::copies(&settings.card_dir, name);
+    let contents = copies.map(|(_, copy)| copy?.decode());
+    let [first, second] = contents.map(|content| content.inspect_err(&mut note).ok());
+    first.or(second)
 }
 
 /// It does not create the parent, which would be on the wrong disk if the data directory's has gone.
@@ -64,11 +68,9 @@ fn create_directory(directory: &Path) -> io::Result<()> {
 impl Recorder {
     /// Continues the record of the last process, and notes how that has ended.
     pub fn open(settings: Settings, now: Timestamp) -> Recorder {
-        let directories = [settings.run_dir.as_path(), settings.card_dir.as_path()];
         let mut damaged = Vec::new();
-        let mut journal: Journal =
-            load(&directories, EVENTS_FILE, &mut damaged).unwrap_or_default();
-        let mut recent = load(&directories, USAGE_FILE, &mut damaged).unwrap_or_else(|| Recent {
+        let mut journal: Journal = load(&settings, EVENTS_FILE, &mut damaged).unwrap_or_default();
+        let mut recent = load(&settings, USAGE_FILE, &mut damaged).unwrap_or_else(|| Recent {
             days: Days::scan(&settings.card_dir),
             ..Recent::default()
         });
@@ -151,16 +153,16 @@ impl Recorder {
         let directory = &self.0.settings.run_dir;
         let write = || {
             create_directory(directory)?;
-            if let Some(bytes) =
+            if let Some(packed) =
                 self.unsaved_journal(|state| &mut state.is_journal_in_run_directory)?
             {
-                coracle_host::replace_private(&directory.join(EVENTS_FILE), &bytes)?;
+                coracle_host::replace_private(&directory.join(EVENTS_FILE), &packed.into_file(0))?;
             }
             if !has_usage {
                 return Ok(());
             }
-            let bytes = file::pack(&self.0.state.lock().recent)?;
-            coracle_host::replace(&directory.join(USAGE_FILE), &bytes)
+            let packed = Packed::of(&self.0.state.lock().recent)?;
+            coracle_host::replace(&directory.join(USAGE_FILE), &packed.into_file(0))
         };
 
         let saved = write();
@@ -169,13 +171,10 @@ impl Recorder {
     }
 
     /// The journal's file, if it has changed since `is_saved` was set. Sets that.
-    fn unsaved_journal(
-        &self,
-        is_saved: fn(&mut State) -> &mut bool,
-    ) -> io::Result<Option<Vec<u8>>> {
+    fn unsaved_journal(&self, is_saved: fn(&mut State) -> &mut bool) -> io::Result<Option<Packed>> {
         let mut state = self.0.state.lock();
         let was_saved = std::mem::replace(is_saved(&mut state), true);
-        (!was_saved).then(|| file::pack(&state.journal)).transpose()
+        (!was_saved).then(|| Packed::of(&state.journal)).transpose()
     }
 
     /// Returns whether it has tried to write.
@@ -191,11 +190,15 @@ impl Recorder {
         };
 
         let mut has_tried = false;
-        let mut write = |name: &str, bytes: Vec<u8>| {
+        let mut write = |name: &str, packed: Packed| {
             has_tried = true;
-            *written_bytes += schedule::cost(bytes.len());
+            *written_bytes += schedule::cost(packed.size());
             create_directory(directory)?;
-            coracle_host::replace_private(&directory.join(name), &bytes)
+            if [EVENTS_FILE, USAGE_FILE].contains(&name) {
+                file::overwrite_older_copy(directory, name, packed)
+            } else {
+                coracle_host::replace_private(&directory.join(name), &packed.into_file(0))
+            }
         };
         let saved = if is_regular {
             self.write_all(is_last, &mut write)
@@ -219,15 +222,15 @@ impl Recorder {
         if state.recent.schedule.urgency == Urgency::None {
             return Ok(());
         }
-        let bytes = file::pack(&state.journal)?;
-        if !state.recent.schedule.admit_urgent(bytes.len()) {
+        let packed = Packed::of(&state.journal)?;
+        if !state.recent.schedule.admit_urgent(packed.size()) {
             return Ok(());
         }
 
         state.recent.schedule.urgency = Urgency::None;
         state.is_journal_on_card = true;
         drop(state);
-        write(EVENTS_FILE, bytes)
+        write(EVENTS_FILE, packed)
     }
 
     fn write_all(&self, keeps_minutes: bool, write: Writer) -> io::Result<()> {
@@ -238,23 +241,23 @@ impl Recorder {
             state.recent.schedule.note_regular();
             state.failures.clear();
         }
-        if let Some(bytes) = self.unsaved_journal(|state| &mut state.is_journal_on_card)? {
-            write(EVENTS_FILE, bytes)?;
+        if let Some(packed) = self.unsaved_journal(|state| &mut state.is_journal_on_card)? {
+            write(EVENTS_FILE, packed)?;
         }
 
         let state = self.0.state.lock();
         let recent = &state.recent;
-        let bytes = if keeps_minutes {
-            file::pack(recent)?
+        let packed = if keeps_minutes {
+            Packed::of(recent)?
         } else {
-            file::pack(&Recent {
+            Packed::of(&Recent {
                 table: recent.table.without_minutes(),
                 days: recent.days.clone(),
                 schedule: recent.schedule.clone(),
             })?
         };
         drop(state);
-        write(USAGE_FILE, bytes)
+        write(USAGE_FILE, packed)
     }
 
     /// Until the next `usage` is on the card, the old one has these hours and does not list the file. So none counts twice.
@@ -266,7 +269,7 @@ impl Recorder {
         let Some(day_file) = day_file else {
             return Ok(());
         };
-        write(&day_file.day.file_name(), file::pack(&day_file)?)?;
+        write(&day_file.day.file_name(), Packed::of(&day_file)?)?;
 
         let mut state = self.0.state.lock();
         state.recent.table.remove_full_day();
@@ -280,5 +283,5 @@ impl Recorder {
     }
 }
 
-/// Replaces a file on the card.
-type Writer<'a> = &'a mut dyn FnMut(&str, Vec<u8>) -> io::Result<()>;
+/// Writes a file to the card.
+type Writer<'a> = &'a mut dyn FnMut(&str, Packed) -> io::Result<()>;

@@ -1,6 +1,6 @@
 //! When the record goes to the card. It counts the node's running time, and outlasts its processes.
 //!
-//! With 40 workloads, the regular writes take up to 0.7 MB a day, which leaves 0.25 MB for urgent ones.
+//! With 40 workloads, the regular writes take up to 0.75 MB a day, and urgent ones may add 0.17 MB.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,12 +10,12 @@ const FIRST_INTERVAL_SECONDS: u64 = 3600;
 /// A card that has refused a write is left alone for this long.
 const RETRY_SECONDS: u64 = 10 * 60;
 /// A token bucket for urgent writes.
-const BYTES_A_SECOND: u64 = 3;
+const BYTES_A_SECOND: u64 = 2;
 const BURST_BYTES: u64 = 160_000;
 /// Other news leave this much of the burst to exits.
 const EXIT_RESERVE_BYTES: u64 = 70_000;
-/// What ext4 writes besides the content when a file is replaced and synced.
-const OVERHEAD_BYTES: u64 = 24 << 10;
+/// What ext4 writes besides the content when a file is overwritten.
+const OVERHEAD_BYTES: u64 = 16 << 10;
 
 /// Why the events should not wait for the regular write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub(super) struct Schedule {
     pub urgency: Urgency,
 }
 
-/// What replacing a file of this size costs the card.
+/// What writing a file of this size costs the card.
 pub fn cost(file_bytes: usize) -> u64 {
     (file_bytes as u64).next_multiple_of(4096) + OVERHEAD_BYTES
 }

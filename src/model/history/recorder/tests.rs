@@ -203,7 +203,7 @@ fn a_month_has_each_hour_once_and_older_ones_go() {
     );
     assert_eq!(
         fs::read_dir(lab.root.path().join("card")).unwrap().count(),
-        32
+        34
     );
 
     lab.now = START + DAY;
@@ -335,13 +335,19 @@ fn a_damaged_file_costs_only_its_own_part() {
     lab.add(exit(&web(), "kept"));
     lab.recorder.close();
 
-    // The card has a second copy of what is in the run directory.
+    // The card has copies of what is in the run directory.
     lab.damage("run/usage");
     lab.damage("run/events");
     lab.restart();
     assert_eq!(lab.chart(108), "#".repeat(108));
 
-    lab.damage("card/usage");
+    // The newer copy on the card is that of the stop, and the older one is five hours before it.
+    let [(newer, _), (older, _)] = file::copies(&lab.root.path().join("card"), USAGE_FILE);
+    lab.damage(newer.to_str().unwrap());
+    lab.boot();
+    assert_eq!(lab.chart(108), "#".repeat(103) + ".....");
+
+    lab.damage(older.to_str().unwrap());
     lab.boot();
     assert_eq!(lab.chart(108), "#".repeat(48) + &".".repeat(60));
     assert_eq!(lab.exits().len(), 1);
@@ -478,7 +484,7 @@ fn a_crash_loop_leaves_the_urgent_writes_to_others() {
     for number in 0..100 {
         lab.add(exit(&job(number), ""));
     }
-    assert!(lab.recorder.written_bytes() - before < 7 * schedule::cost(4096));
+    assert!(lab.recorder.written_bytes() - before < 9 * schedule::cost(4096));
 }
 
 /// Each character is a check, five minutes after the one before: the problem is there (`x`) or not (`-`), or the check is incomplete (`?`).
