@@ -43,20 +43,18 @@ pub fn build_within(
     let directory = files.open(path)?;
     let mut kustomization = Kustomization::read(&directory)?;
     let sort_options = kustomization.sort_options.take();
-    let mut set = accumulate(&kustomization, &directory, ResourceSet::default())?;
-    names::append_hashes(&mut set.list);
+    let mut resources = accumulate(&kustomization, &directory, ResourceSet::default())?.into_list();
+    names::append_hashes(&mut resources);
     ensure!(
-        set.list
+        resources
             .iter()
             .all(|resource| resource.name().len() <= NAME_BYTES_MAX),
         "a name is longer than {NAME_BYTES_MAX} bytes"
     );
-    references::update(&mut set.list)?;
-    set.list
-        .retain(|resource| !is_local_config(&resource.object));
-    sort::sort(sort_options, &mut set.list)?;
-    let mut objects: Vec<Value> = set
-        .list
+    references::update(&mut resources)?;
+    resources.retain(|resource| !is_local_config(&resource.object));
+    sort::sort(sort_options, &mut resources)?;
+    let mut objects: Vec<Value> = resources
         .into_iter()
         .map(|resource| resource.object)
         .collect();
@@ -72,7 +70,6 @@ fn accumulate(
 ) -> Result<ResourceSet, anyhow::Error> {
     let budget = directory.budget();
     for name in &kustomization.resources {
-        budget.visit(1, set.list.len())?;
         let resources = match directory.resource(name).context("accumulating resources")? {
             ResourceEntry::File(text) => {
                 parse_resources(&text, budget).with_context(|| name.clone())?
@@ -84,7 +81,7 @@ fn accumulate(
                     "expected kind != 'Component' for path '{}'",
                     base.path.display()
                 );
-                accumulate(&inner, &base, ResourceSet::default())?.list
+                accumulate(&inner, &base, ResourceSet::default())?.into_list()
             }
         };
         set.append(resources)
@@ -104,16 +101,15 @@ fn accumulate(
         set = accumulate(&inner, &component, set)?;
     }
     patches::apply(kustomization, directory, &mut set)?;
-    let changes = 1 + kustomization.replicas.len() + kustomization.images.len();
-    budget.visit(changes, set.list.len())?;
-    names::count_new_names(kustomization, &set.list, budget)?;
+    budget.visit(1, set.all().len())?;
+    names::count_new_names(kustomization, set.all(), budget)?;
     namespace::apply(&kustomization.namespace, &mut set)?;
-    names::apply_prefix_and_suffix(kustomization, &mut set.list);
-    labels::apply(kustomization, &mut set.list, budget)?;
+    names::apply_prefix_and_suffix(kustomization, set.all_mut());
+    labels::apply(kustomization, set.all_mut(), budget)?;
     patches::apply_json_6902(kustomization, directory, &mut set)?;
-    replicas::apply(&kustomization.replicas, &mut set.list)?;
-    images::apply(&kustomization.images, &mut set.list, budget)?;
-    replacements::apply(&kustomization.replacements, directory, &mut set.list)?;
+    replicas::apply(&kustomization.replicas, &mut set, budget)?;
+    images::apply(&kustomization.images, set.all_mut(), budget)?;
+    replacements::apply(&kustomization.replacements, directory, set.all_mut())?;
     Ok(set)
 }
 

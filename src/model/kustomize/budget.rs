@@ -9,8 +9,8 @@ use std::cell::Cell;
 
 /// The memory of a map with one field, which a path creates for each missing level.
 pub const LEVEL_BYTES: usize = 400;
-/// How often a build may look at an object: 10,000 objects times 2,000 files, patches and other changes.
-const VISITS_MAX: usize = 20_000_000;
+/// How often a build may look at an object: 10,000 objects times 2,000 changes that search all of them.
+pub(crate) const VISITS_MAX: usize = 20_000_000;
 
 #[derive(Debug)]
 pub struct Budget {
@@ -33,6 +33,10 @@ impl Budget {
     pub fn for_command() -> Budget {
         let memory = coracle_host::memory_limit().unwrap_or(u64::MAX);
         Budget::new((memory / 4).min(1 << 30) as usize)
+    }
+
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
     }
 
     /// A budget of what is left, for values that are dropped soon.
@@ -64,13 +68,19 @@ impl Budget {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn visits(&self) -> usize {
+        self.visits.get()
+    }
+
     /// Before some changes look at each of the objects.
     pub(crate) fn visit(&self, changes: usize, objects: usize) -> Result<(), anyhow::Error> {
         let visits = changes.saturating_mul(objects);
         self.visits.set(self.visits.get().saturating_add(visits));
         ensure!(
             self.visits.get() <= VISITS_MAX,
-            "the objects times the files and changes exceed the limit of {VISITS_MAX}"
+            "the objects times the changes that search them exceed the limit of {VISITS_MAX}: \
+             give patches a target with a plain name, or use several kustomizations"
         );
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! `configMapGenerator` and `secretGenerator`.
 
+use crate::budget::Budget;
 use crate::files::Directory;
 use crate::kustomization::{GeneratorArgs, GeneratorOptions, Kustomization, StringMap};
 use crate::resource::Resource;
@@ -37,8 +38,7 @@ pub fn run(
         directory
             .budget()
             .allocate(memory_bytes(&generated.object))?;
-        directory.budget().visit(2, set.list.len())?;
-        absorb(generated, &args.behavior, set).with_context(context)?;
+        absorb(generated, &args.behavior, set, directory.budget()).with_context(context)?;
     }
     Ok(())
 }
@@ -189,9 +189,10 @@ fn without_quotes(text: &str) -> &str {
 
 /// Adds a generated object, or changes the one that it names.
 fn absorb(
-    mut generated: Resource,
+    generated: Resource,
     behavior: &str,
     set: &mut ResourceSet,
+    budget: &Budget,
 ) -> Result<(), anyhow::Error> {
     let id = generated.id();
     let changes = matches!(behavior, "merge" | "replace");
@@ -199,15 +200,20 @@ fn absorb(
         changes || matches!(behavior, "" | "create" | "unspecified"),
         "the behavior {behavior:?} is not one of create, merge and replace"
     );
-    let mut found = set.known_as(&id);
-    let old = match &mut found[..] {
+    match set.known_as(&id, budget)?[..] {
         [] if changes => bail!("id {id} does not exist; cannot merge or replace"),
-        [] => return set.append(vec![generated]),
+        [] => set.append(vec![generated]),
         [_] if !changes => bail!("id {id} exists; behavior must be merge or replace"),
-        [old] => old,
+        [position] => set.change(position, |old| {
+            *old = successor(old, generated, behavior);
+            Ok(())
+        }),
         _ => bail!("found multiple objects that could accept merge of {id}"),
-    };
+    }
+}
 
+/// The generated object that takes the place of `old`.
+fn successor(old: &Resource, mut generated: Resource, behavior: &str) -> Resource {
     for pointer in ["/metadata/labels", "/metadata/annotations"] {
         add_missing(&mut generated.object, &old.object, pointer);
     }
@@ -219,8 +225,7 @@ fn absorb(
     generated.set_name(old.name());
     generated.set_namespace(old.namespace());
     generated.continue_history(old);
-    **old = generated;
-    Ok(())
+    generated
 }
 
 /// Completes the map at `pointer` with the entries of another object. An empty map is removed.

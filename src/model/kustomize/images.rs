@@ -4,7 +4,6 @@ use crate::budget::Budget;
 use crate::kustomization::Image;
 use crate::pattern;
 use crate::resource::Resource;
-use regex::bytes::Regex;
 use serde_json::Value;
 
 pub fn apply(
@@ -12,6 +11,17 @@ pub fn apply(
     resources: &mut [Resource],
     budget: &Budget,
 ) -> Result<(), anyhow::Error> {
+    if images.is_empty() {
+        return Ok(());
+    }
+    let mut references = Vec::new();
+    for resource in resources {
+        if resource.kind() != "CustomResourceDefinition" {
+            find_references(&mut resource.object, Place::Other, &mut references);
+        }
+    }
+    budget.visit(images.len(), references.len())?;
+
     for image in images {
         // Like kustomize, which uses the name as a regular expression.
         let pattern = format!(
@@ -19,58 +29,51 @@ pub fn apply(
             image.name
         );
         let pattern = pattern::compile(&pattern)?;
-        for resource in resources.iter_mut() {
-            if resource.kind() != "CustomResourceDefinition" {
-                change_containers(&mut resource.object, image, &pattern, budget)?;
+        for reference in &mut references {
+            if pattern.is_match(reference.as_bytes()) {
+                **reference = changed(reference, image);
+                budget.allocate(reference.len())?;
             }
         }
     }
     Ok(())
 }
 
-/// Changes the images in all lists of containers, also in kinds that are not Kubernetes' own. The YAML decoder limits
-/// the depth.
-fn change_containers(
-    value: &mut Value,
-    image: &Image,
-    pattern: &Regex,
-    budget: &Budget,
-) -> Result<(), anyhow::Error> {
-    match value {
-        Value::Array(items) => items
-            .iter_mut()
-            .try_for_each(|item| change_containers(item, image, pattern, budget)),
-        Value::Object(fields) => fields.iter_mut().try_for_each(|(name, field)| {
-            change_containers(field, image, pattern, budget)?;
-            let ("containers" | "initContainers", Value::Array(containers)) =
-                (name.as_str(), field)
-            else {
-                return Ok(());
-            };
-            containers
-                .iter_mut()
-                .filter_map(|container| container.get_mut("image"))
-                .try_for_each(|field| change_image(field, image, pattern, budget))
-        }),
-        _ => Ok(()),
-    }
+/// What a value is to the field or list that holds it.
+#[derive(Clone, Copy)]
+enum Place {
+    Containers,
+    Container,
+    Image,
+    Other,
 }
 
-fn change_image(
-    field: &mut Value,
-    image: &Image,
-    pattern: &Regex,
-    budget: &Budget,
-) -> Result<(), anyhow::Error> {
-    if let Some(old) = field
-        .as_str()
-        .filter(|old| pattern.is_match(old.as_bytes()))
-    {
-        let new = changed(old, image);
-        budget.allocate(new.len())?;
-        *field = new.into();
+/// Finds the images in all lists of containers, also in kinds that are not Kubernetes' own. The YAML decoder limits
+/// the depth.
+fn find_references<'a>(value: &'a mut Value, place: Place, found: &mut Vec<&'a mut String>) {
+    match (value, place) {
+        (Value::String(reference), Place::Image) => found.push(reference),
+        (Value::Array(items), _) => {
+            let inner = match place {
+                Place::Containers => Place::Container,
+                _ => Place::Other,
+            };
+            for item in items {
+                find_references(item, inner, found);
+            }
+        }
+        (Value::Object(fields), _) => {
+            for (name, field) in fields {
+                let inner = match (name.as_str(), place) {
+                    ("containers" | "initContainers", _) => Place::Containers,
+                    ("image", Place::Container) => Place::Image,
+                    _ => Place::Other,
+                };
+                find_references(field, inner, found);
+            }
+        }
+        _ => {}
     }
-    Ok(())
 }
 
 /// A new tag or digest replaces both.

@@ -10,7 +10,7 @@ pub fn apply(namespace: &str, set: &mut ResourceSet) -> Result<(), anyhow::Error
     if namespace.is_empty() {
         return Ok(());
     }
-    for resource in &mut set.list {
+    for resource in set.all_mut() {
         resource.remember_id();
         if !resource.is_cluster_scoped() {
             resource.set_namespace(namespace);

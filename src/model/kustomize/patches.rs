@@ -6,7 +6,7 @@ use crate::files::Directory;
 use crate::kustomization::{Kustomization, PatchEntry, PatchOptions};
 use crate::merge::merge;
 use crate::resource::Resource;
-use crate::resource_set::ResourceSet;
+use crate::resource_set::{Position, ResourceSet};
 use crate::selector::Selector;
 use crate::yaml;
 use anyhow::{Context, anyhow, bail, ensure};
@@ -21,6 +21,7 @@ pub fn apply(
     set: &mut ResourceSet,
 ) -> Result<(), anyhow::Error> {
     let budget = directory.budget();
+    count_scans(&kustomization.patches, set, budget)?;
     for entry in &kustomization.patches_strategic_merge {
         // The patch itself, or the name of its file.
         let patches = match parse_resources(entry, &budget.rest()) {
@@ -31,13 +32,12 @@ pub fn apply(
         for patch in patches {
             merge_by_id(patch, PatchOptions::default(), set, budget)?;
         }
-        set.remove_deleted();
     }
     for entry in &kustomization.patches {
         let source = source_of(entry);
         apply_entry(entry, directory, set).context(source)?;
-        set.remove_deleted();
     }
+    set.remove_deleted();
     Ok(())
 }
 
@@ -47,6 +47,8 @@ pub fn apply_json_6902(
     directory: &Directory,
     set: &mut ResourceSet,
 ) -> Result<(), anyhow::Error> {
+    let budget = directory.budget();
+    count_scans(&kustomization.patches_json_6902, set, budget)?;
     for entry in &kustomization.patches_json_6902 {
         let text = text_of(entry, directory)?;
         let target = entry
@@ -54,16 +56,26 @@ pub fn apply_json_6902(
             .as_ref()
             .filter(|target| !target.name.is_empty());
         let target = target.context("patchesJson6902: must specify the target name")?;
-        directory.budget().visit(1, set.list.len())?;
         let operations = operations_of(&text)?;
         let selector = Selector::new(target)?;
-        for resource in selector.select(&mut set.list)? {
+        for position in selector.select(set, budget)? {
             let apply = |resource: &mut _| apply_operations(&operations, resource);
-            count_growth(resource, directory.budget(), apply).with_context(|| source_of(entry))?;
+            count_growth(set, position, budget, apply).with_context(|| source_of(entry))?;
         }
-        set.remove_deleted();
     }
+    set.remove_deleted();
     Ok(())
+}
+
+/// Counts the searches through all objects before the first one, so that too many are refused at once.
+fn count_scans(
+    entries: &[PatchEntry],
+    set: &ResourceSet,
+    budget: &Budget,
+) -> Result<(), anyhow::Error> {
+    let targets = entries.iter().filter_map(|entry| entry.target.as_ref());
+    let scans = targets.filter(|target| target.needs_scan()).count();
+    budget.visit(scans, set.all().len())
 }
 
 fn operations_of(text: &str) -> Result<Value, decode::YamlError> {
@@ -102,15 +114,14 @@ fn apply_entry(
     }
 
     let budget = directory.budget();
-    budget.visit(1, set.list.len())?;
     let selector = entry.target.as_ref().map(Selector::new).transpose()?;
     if let Ok(operations) = operations_of(&text)
         && operations.is_array()
     {
         let selector = selector.context("must specify a target for JSON patch")?;
-        for resource in selector.select(&mut set.list)? {
-            resource.remember_id();
-            count_growth(resource, budget, |resource| {
+        for position in selector.select(set, budget)? {
+            count_growth(set, position, budget, |resource| {
+                resource.remember_id();
                 apply_operations(&operations, resource)
             })?;
         }
@@ -132,8 +143,8 @@ fn apply_entry(
             "Multiple Strategic-Merge Patches in one `patches` entry is not allowed to set `patches.target` field"
         );
     };
-    for resource in selector.select(&mut set.list)? {
-        count_growth(resource, budget, |resource| {
+    for position in selector.select(set, budget)? {
+        count_growth(set, position, budget, |resource| {
             merge_into(resource, patch, entry.options)
         })?;
     }
@@ -150,10 +161,9 @@ fn merge_by_id(
     set: &mut ResourceSet,
     budget: &Budget,
 ) -> Result<(), anyhow::Error> {
-    budget.visit(1, set.list.len())?;
     let id = patch.id();
-    match &mut set.known_as(&id)[..] {
-        [resource] => count_growth(resource, budget, |resource| {
+    match set.known_as(&id, budget)?[..] {
+        [position] => count_growth(set, position, budget, |resource| {
             merge_into(resource, &patch, options)
         }),
         [] => bail!("no resource matches strategic merge patch \"{id}\": no matches for Id {id}"),
@@ -165,13 +175,16 @@ fn merge_by_id(
 
 /// Changes an object, and counts what it has gained.
 fn count_growth(
-    resource: &mut Resource,
+    set: &mut ResourceSet,
+    position: Position,
     budget: &Budget,
     change: impl FnOnce(&mut Resource) -> Result<(), anyhow::Error>,
 ) -> Result<(), anyhow::Error> {
-    let before = memory_bytes(&resource.object);
-    change(resource)?;
-    budget.allocate(memory_bytes(&resource.object).saturating_sub(before))
+    set.change(position, |resource| {
+        let before = memory_bytes(&resource.object);
+        change(resource)?;
+        budget.allocate(memory_bytes(&resource.object).saturating_sub(before))
+    })
 }
 
 /// Merges a patch. The object keeps its name, namespace and kind, unless `options` allow the change.

@@ -2,7 +2,7 @@
 
 use crate::scope::is_cluster_scoped;
 use coracle_object::json_fields::{FieldsMut, text};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::fmt;
 
 /// The namespace of objects that name none.
@@ -95,6 +95,11 @@ impl Resource {
         api_version.split_once('/').unwrap_or(("", api_version))
     }
 
+    /// Whether a patch has left nothing of the object.
+    pub fn is_deleted(&self) -> bool {
+        self.object.as_object().is_none_or(Map::is_empty)
+    }
+
     pub fn is_cluster_scoped(&self) -> bool {
         is_cluster_scoped(self.group_version().0, self.kind())
     }
@@ -153,6 +158,12 @@ impl Resource {
     /// The ID before all transformations.
     pub fn original_id(&self) -> Id {
         self.previous_ids().next().unwrap_or_else(|| self.id())
+    }
+
+    /// The name before all transformations.
+    pub fn original_name(&self) -> &str {
+        let first = self.previous.first();
+        first.map_or_else(|| self.name(), |previous| &previous.name)
     }
 
     /// Whether the object has or had this ID.

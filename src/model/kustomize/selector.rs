@@ -1,8 +1,10 @@
 //! Selects the objects that a patch changes.
 
+use crate::budget::Budget;
 use crate::kustomization::ObjectSelector;
 use crate::pattern;
 use crate::resource::{Id, Resource};
+use crate::resource_set::{Position, ResourceSet};
 use anyhow::anyhow;
 use coracle_object::json_fields::map;
 use coracle_object::selector::LabelSelector;
@@ -12,56 +14,53 @@ use std::collections::BTreeMap;
 /// The target of a patch.
 pub struct Selector<'a> {
     target: &'a ObjectSelector,
-    group: Regex,
-    version: Regex,
-    kind: Regex,
-    name: Regex,
-    namespace: Regex,
+    group: Pattern<'a>,
+    version: Pattern<'a>,
+    kind: Pattern<'a>,
+    name: Pattern<'a>,
+    namespace: Pattern<'a>,
 }
 
 impl Selector<'_> {
     pub fn new(target: &ObjectSelector) -> Result<Selector<'_>, anyhow::Error> {
         Ok(Selector {
             target,
-            group: whole(&target.group)?,
-            version: whole(&target.version)?,
-            kind: whole(&target.kind)?,
-            name: whole(&target.name)?,
-            namespace: whole(&target.namespace)?,
+            group: Pattern::new(&target.group)?,
+            version: Pattern::new(&target.version)?,
+            kind: Pattern::new(&target.kind)?,
+            name: Pattern::new(&target.name)?,
+            namespace: Pattern::new(&target.namespace)?,
         })
     }
 
     /// The selected objects. Their names and namespaces may be the original or the current ones.
-    pub fn select<'r>(
+    pub fn select(
         &self,
-        resources: &'r mut [Resource],
-    ) -> Result<Vec<&'r mut Resource>, anyhow::Error> {
-        let mut found = Vec::new();
-        for resource in resources {
-            if self.matches_id(resource) && self.target.has_labels_of(resource)? {
-                found.push(resource);
-            }
+        set: &mut ResourceSet,
+        budget: &Budget,
+    ) -> Result<Vec<Position>, anyhow::Error> {
+        let matches = |resource: &Resource| {
+            Ok(self.matches_id(resource) && self.target.has_labels_of(resource)?)
+        };
+        match self.name {
+            Pattern::Plain(name) => set.find_named(name, budget, matches),
+            _ => set.scan(matches),
         }
-        Ok(found)
     }
 
     fn matches_id(&self, resource: &Resource) -> bool {
-        let (original, current) = (resource.original_id(), resource.id());
+        let (group, version) = resource.group_version();
         // Kustomize's name for the namespace of objects that have none.
-        let namespace = |id: &Id| {
+        let has_namespace = |id: Id| {
             let namespace = id.namespace.as_deref();
-            namespace.unwrap_or("_non_namespaceable_").to_owned()
+            self.namespace
+                .matches(namespace.unwrap_or("_non_namespaceable_"))
         };
-        let either = |pattern: &Regex, texts: [&str; 2]| {
-            texts.iter().any(|text| pattern.is_match(text.as_bytes()))
-        };
-        either(
-            &self.namespace,
-            [&namespace(&original), &namespace(&current)],
-        ) && either(&self.name, [&original.name, &current.name])
-            && self.group.is_match(current.group.as_bytes())
-            && self.version.is_match(current.version.as_bytes())
-            && self.kind.is_match(current.kind.as_bytes())
+        self.kind.matches(resource.kind())
+            && (self.name.matches(resource.original_name()) || self.name.matches(resource.name()))
+            && self.group.matches(group)
+            && self.version.matches(version)
+            && (has_namespace(resource.original_id()) || has_namespace(resource.id()))
     }
 }
 
@@ -83,6 +82,11 @@ impl ObjectSelector {
             && matches(&self.annotation_selector, "/metadata/annotations")?)
     }
 
+    /// Whether [`Selector::select`] must look at all objects.
+    pub fn needs_scan(&self) -> bool {
+        !is_plain(&self.name)
+    }
+
     /// Whether it selects by anything but labels and annotations.
     pub fn names_object(&self) -> bool {
         let parts = [
@@ -96,12 +100,33 @@ impl ObjectSelector {
     }
 }
 
-/// A pattern for whole texts. An empty one matches everything.
-fn whole(pattern: &str) -> Result<Regex, anyhow::Error> {
-    let anchored = if pattern.is_empty() {
-        String::new()
-    } else {
-        format!("^(?:{pattern})$")
-    };
-    pattern::compile(&anchored)
+/// A pattern for whole texts.
+enum Pattern<'a> {
+    Any,
+    Plain(&'a str),
+    Regex(Regex),
+}
+
+impl Pattern<'_> {
+    fn new(source: &str) -> Result<Pattern<'_>, anyhow::Error> {
+        Ok(match source {
+            "" => Pattern::Any,
+            _ if is_plain(source) => Pattern::Plain(source),
+            _ => Pattern::Regex(pattern::compile(&format!("^(?:{source})$"))?),
+        })
+    }
+
+    fn matches(&self, text: &str) -> bool {
+        match self {
+            Pattern::Any => true,
+            Pattern::Plain(plain) => *plain == text,
+            Pattern::Regex(regex) => regex.is_match(text.as_bytes()),
+        }
+    }
+}
+
+/// Whether the regular expression matches only its own text.
+fn is_plain(source: &str) -> bool {
+    let is_literal = |byte: u8| byte.is_ascii_alphanumeric() || b"-_:".contains(&byte);
+    !source.is_empty() && source.bytes().all(is_literal)
 }
