@@ -2,8 +2,12 @@
 //! messages.
 
 use anyhow::Context;
+use coracle_kustomize::Budget;
 use coracle_manifests::documents::parse_within;
-use coracle_object::text;
+use coracle_object::decode::YamlError;
+use coracle_object::footprint::Footprint;
+use coracle_object::{documents, text};
+use serde_json::Value;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +17,8 @@ pub use coracle_manifests::documents::parse;
 
 /// Largest file. Kubernetes accepts objects of up to 3 MiB, and a file may hold many.
 const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Most text in one object. No server accepts that much, and verbs make several copies of an object before they send it.
+const OBJECT_TEXT_BYTES_MAX: u64 = 8 << 20;
 /// Most objects of one command; bounds memory, far above any chart.
 const OBJECTS_MAX: usize = 100_000;
 /// Deepest directory level with -R.
@@ -52,18 +58,19 @@ impl FileArgs {
         if let Some(directory) = &self.kustomize {
             return build_kustomization(directory);
         }
-        let (mut documents, budget) = (Vec::new(), coracle_kustomize::Budget::for_command());
+        let (mut documents, budget) = (Vec::new(), Budget::for_command());
+        let bytes_max = FILE_BYTES_MAX.min(budget.bytes_max() as u64);
         for path in &self.filename {
             if path.as_os_str() == "-" {
-                let text = read_text(&mut std::io::stdin().lock(), FILE_BYTES_MAX)
-                    .context("standard input")?;
-                documents.extend(parse_within("STDIN", &text, &budget)?);
+                let text =
+                    read_text(&mut std::io::stdin().lock(), bytes_max).context("standard input")?;
+                documents.extend(parse_file("STDIN", &text, &budget)?);
                 continue;
             }
             for file in files(path, self.recursive)? {
                 let name = file.display().to_string();
-                let text = read_file(&file, FILE_BYTES_MAX)?;
-                documents.extend(parse_within(&name, &text, &budget)?);
+                let text = read_file(&file, bytes_max)?;
+                documents.extend(parse_file(&name, &text, &budget)?);
             }
             anyhow::ensure!(
                 documents.len() <= OBJECTS_MAX,
@@ -76,6 +83,36 @@ impl FileArgs {
         );
         Ok(documents)
     }
+}
+
+/// Refuses a huge value before its copies can exhaust the memory.
+fn parse_file(source: &str, text: &str, budget: &Budget) -> Result<Vec<Document>, anyhow::Error> {
+    // The budget counts a YAML document only when it is decoded, and the parser copies a long value several times.
+    let bytes_max = budget.bytes_max() / 2;
+    if text.len() > bytes_max && !documents::is_json(text) {
+        let check_length = |document: &str| {
+            if document.len() <= bytes_max {
+                return Ok(Value::Null);
+            }
+            let problem = format!(
+                "larger than {bytes_max} bytes, which is too much for this machine's memory: split the document"
+            );
+            Err(YamlError { line: 1, problem })
+        };
+        documents::read(text, check_length)
+            .with_context(|| format!("error parsing \"{source}\""))?;
+    }
+
+    let documents = parse_within(source, text, budget)?;
+    for document in &documents {
+        anyhow::ensure!(
+            Footprint::of_value(&document.object).text <= OBJECT_TEXT_BYTES_MAX,
+            "error validating {}: the object is larger than {OBJECT_TEXT_BYTES_MAX} bytes, which no server accepts: \
+             keep large data in a volume or an image",
+            document.location()
+        );
+    }
+    Ok(documents)
 }
 
 fn build_kustomization(directory: &Path) -> Result<Vec<Document>, anyhow::Error> {

@@ -202,3 +202,34 @@ fn kustomizations_are_built() {
     assert_eq!(names, ["my-a", "my-b"]);
     assert!(documents[1].location().ends_with("\" (document 2)"));
 }
+
+#[test]
+fn a_long_document_is_refused_before_it_is_decoded() {
+    let parse = |text: &str| parse_file("f.yaml", text, &Budget::new(20_000));
+    let comment = format!("# {}\n", "a".repeat(6000));
+    let short_ones = format!("{POD}a\n{comment}---\n{POD}b\n{comment}");
+    assert_eq!(parse(&short_ones).unwrap().len(), 2);
+
+    // The decoder would complain about the bracket.
+    let error = parse(&format!("{POD}a\n---\n{POD}[\n{comment}{comment}")).unwrap_err();
+    let error = format!("{error:#}");
+    assert!(
+        error.contains("document 2, line 5: larger than 10000 bytes"),
+        "{error}"
+    );
+}
+
+#[test]
+fn an_object_that_no_server_accepts_is_refused() {
+    let value = "a".repeat(OBJECT_TEXT_BYTES_MAX as usize);
+    let text =
+        format!(r#"{{"apiVersion": "v1", "kind": "ConfigMap", "data": {{"a": "{value}"}}}}"#);
+    let error = parse_file("f.json", &text, &Budget::new(usize::MAX))
+        .err()
+        .unwrap()
+        .to_string();
+    assert!(
+        error.contains("(document 1, line 1): the object is larger"),
+        "{error}"
+    );
+}
