@@ -6,6 +6,7 @@ use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::{self, Endpoint, KubeconfigError, Sources};
 use coracle_client::retry::{OUTAGE_MAX, Retries};
 use coracle_client::{Client, ClientError, read_value};
+use coracle_object::json_fields::text;
 use http::{Request, Response};
 use serde_json::Value;
 use std::ffi::OsString;
@@ -169,6 +170,27 @@ pub fn items(mut list: Value) -> Vec<Value> {
     match list.get_mut("items").map(Value::take) {
         Some(Value::Array(items)) => items,
         _ => Vec::new(),
+    }
+}
+
+/// Passes each object of a collection to `take`, through all the pages that a `limit` in the query makes.
+pub async fn for_each_item(
+    client: &Client,
+    path: &str,
+    query: &[(&str, String)],
+    mut take: impl FnMut(Value),
+) -> Result<(), ClientError> {
+    let mut page_query = query.to_vec();
+    loop {
+        let answer = get(client, path, &page_query, "application/json").await?;
+        let page = read_value(answer).await?;
+        let token = text(&page, "/metadata/continue").to_owned();
+        items(page).into_iter().for_each(&mut take);
+        if token.is_empty() {
+            return Ok(());
+        }
+        page_query.truncate(query.len());
+        page_query.push(("continue", token));
     }
 }
 

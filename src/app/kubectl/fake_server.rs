@@ -9,12 +9,24 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+/// The paths that can be listed end like this.
+const COLLECTIONS: [&str; 6] = [
+    "/pods",
+    "/configmaps",
+    "/services",
+    "/events",
+    "/replicasets",
+    "/endpointslices",
+];
+
 #[derive(Clone, Default)]
 pub struct FakeServer {
     /// Objects by path.
     pub objects: Arc<Mutex<BTreeMap<String, Value>>>,
     /// Method, path with query, and body of every modifying request.
     pub changes: Arc<Mutex<Vec<(Method, String, Value)>>>,
+    /// Path and query of every list.
+    pub lists: Arc<Mutex<Vec<String>>>,
     /// The events of the next watches. Each watch ends after its events.
     pub watches: Arc<Mutex<VecDeque<Vec<Value>>>>,
     /// The resourceVersion of every watch.
@@ -57,10 +69,11 @@ impl FakeServer {
                 json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "reason": "NotFound", "message": format!("pods \"{name}\" not found"), "code": 404}),
             )
         };
-        let collection = path.ends_with("/pods") || path.ends_with("/configmaps");
+        let collection = COLLECTIONS.iter().any(|end| path.ends_with(end));
         match *method {
             Method::GET if path == "/api/v1" => (200, resources()),
             Method::GET if collection => {
+                self.lists.lock().push(uri.to_string());
                 let query = uri.query().unwrap_or_default();
                 let items: Vec<Value> = objects
                     .iter()

@@ -2,18 +2,17 @@
 //!
 //! As with kubectl, an error about one object is printed, and the verb goes on with the others and exits with 1.
 
-use super::connect::{Session, get, items};
+use super::connect::{Session, for_each_item};
 use super::discovery::{Discovery, Resource};
 use super::manifest::FileArgs;
 use super::object_ref::ObjectRef;
 use super::{error, manifest_objects, resource_args};
-use coracle_client::{ClientError, read_value};
-use coracle_object::json_fields::at;
+use coracle_client::ClientError;
 use serde_json::Value;
 use std::process::ExitCode;
 
 /// Page size of lists; same as kubectl.
-const PAGE_ITEMS: usize = 500;
+pub(crate) const PAGE_ITEMS: usize = 500;
 
 /// Flags that select objects, in addition to names on the command line.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -233,24 +232,14 @@ pub async fn list(
     let namespace = (!args.all_namespaces).then_some(session.namespace.as_str());
     let path = resource.path(namespace, None);
     let mut found = Vec::new();
-    let mut token: Option<String> = None;
-    loop {
-        let mut query = args.query();
-        query.extend(token.take().map(|token| ("continue", token)));
-        let answer = get(&session.client, &path, &query, "application/json").await?;
-        let answer = read_value(answer).await?;
-        token = at(&answer, "/metadata/continue")
-            .and_then(Value::as_str)
-            .filter(|token| !token.is_empty())
-            .map(str::to_owned);
-        found.extend(items(answer).into_iter().map(|item| SelectedObject {
+    for_each_item(&session.client, &path, &args.query(), |item| {
+        found.push(SelectedObject {
             reference: ObjectRef::of(resource, &item),
             object: resource.with_type(item),
-        }));
-        if token.is_none() {
-            return Ok(found);
-        }
-    }
+        });
+    })
+    .await?;
+    Ok(found)
 }
 
 #[cfg(test)]

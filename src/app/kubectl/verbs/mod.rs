@@ -16,6 +16,7 @@ pub mod debug;
 pub mod delete;
 pub mod derived_object;
 pub mod describe;
+mod describe_related;
 pub mod describe_verb;
 pub mod diff;
 pub mod drain;

@@ -116,6 +116,16 @@ pub fn write(page: &mut Page, ingress: &Value, related: &RelatedObjects) {
     );
 }
 
+/// The names of the Services that an Ingress routes to.
+pub fn backend_services(ingress: &Value) -> impl Iterator<Item = &str> {
+    let rules = list(ingress, "/spec/rules").iter();
+    let paths = rules.flat_map(|rule| list(rule, "/http/paths"));
+    let names = paths.map(|path| text(path, "/backend/service/name"));
+    names
+        .chain([text(ingress, "/spec/defaultBackend/service/name")])
+        .filter(|name| !name.is_empty())
+}
+
 /// `web:80 (10.42.0.7:8080)`
 fn backend(backend: &Value, related: &RelatedObjects) -> String {
     if present(backend, "/resource") {

@@ -16,7 +16,7 @@ mod storage;
 mod volumes;
 mod workloads;
 
-pub use ingress::SERVICE_NAME;
+pub use ingress::{SERVICE_NAME, backend_services};
 
 use page::Page;
 use serde_json::Value;
@@ -30,9 +30,9 @@ pub struct RelatedObjects {
     pub pods: Vec<Value>,
     /// ReplicaSets of a Deployment.
     pub replica_sets: Vec<Value>,
-    /// EndpointSlices of a Service, or of all Services in an Ingress's namespace.
+    /// EndpointSlices of a Service, or of an Ingress's Services.
     pub endpoint_slices: Vec<Value>,
-    /// Services in an Ingress's namespace.
+    /// Services that an Ingress routes to.
     pub services: Vec<Value>,
     /// Lease of a node.
     pub lease: Option<Value>,
