@@ -115,6 +115,7 @@ impl Node {
                 service_network: services.range(),
                 toleration_seconds: config.failover.toleration_seconds,
                 authentication: config.authentication.clone(),
+                is_on_lan: coracle_network::reachability::is_on_lan,
             },
         );
         if let Some(authentication) = &config.authentication {

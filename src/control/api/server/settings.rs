@@ -1,6 +1,7 @@
 //! The configuration of an API server.
 
 use crate::AuthenticationConfig;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// What a node's options say about its API.
@@ -11,6 +12,8 @@ pub struct Settings {
     /// How long new pods tolerate a node that is not ready, and one that is unreachable, unless they say so themselves.
     pub toleration_seconds: [i64; 2],
     pub authentication: Option<Arc<AuthenticationConfig>>,
+    /// Whether this host reaches an address without a router. Such clients get no compression.
+    pub is_on_lan: fn(IpAddr) -> bool,
 }
 
 impl Default for Settings {
@@ -19,6 +22,7 @@ impl Default for Settings {
             service_network: crate::server::bootstrap::SERVICE_NETWORK,
             toleration_seconds: crate::kinds::TOLERATION_SECONDS,
             authentication: None,
+            is_on_lan: |_| false,
         }
     }
 }

@@ -50,7 +50,7 @@ impl Api {
         }
         let upgrade = watch_socket::take_upgrade(&mut request);
         let info = audit::RequestInfo::of(&request);
-        let wants_gzip = gzip::is_wanted(&request, || self.inner.address.lock().ip());
+        let gzip_recipient = gzip::Recipient::of(&request);
         let is_exempt = shows_liveness(user.as_ref(), request.uri().path());
         let loads = &self.inner.flow_control.loads;
         let client = loads.of(user.as_ref().map_or("system:anonymous", |user| &user.name));
@@ -61,10 +61,10 @@ impl Api {
         } else {
             loads.run(&client, responding).await
         };
-        let response = match upgrade {
-            Some(upgrade) => return watch_socket::respond(upgrade, response),
-            None if wants_gzip => gzip::compress_if_large(response),
-            None => response,
+        let response = match (upgrade, gzip_recipient) {
+            (Some(upgrade), _) => return watch_socket::respond(upgrade, response),
+            (None, Some(recipient)) => self.compress_for(&recipient, response),
+            (None, None) => response,
         };
         response.map(|body| client.meter_body(body))
     }

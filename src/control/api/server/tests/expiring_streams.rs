@@ -5,7 +5,7 @@ use crate::server::authn::oidc::tests::Issuer;
 use crate::server::connections::{Interface, serve};
 use crate::tokens::claims::Object;
 use crate::tokens::{Claims, jwt};
-use crate::{Api, Identity, NodeTransport, Settings};
+use crate::{Api, NodeTransport, Settings};
 use axum::body::Body;
 use coracle_object::json_fields::text;
 use coracle_streaming::forward::forward;
@@ -52,25 +52,11 @@ fn now() -> i64 {
 
 /// A second API on the server's store, which accepts the issuer's ID tokens.
 fn api_with_sign_in(server: &Server, issuer: &Issuer) -> Api {
-    let shared = &server.api.inner.identity;
-    let identity = Identity {
-        token_keys: shared.token_keys.clone(),
-        root_certificates_pem: shared.root_certificates_pem.clone(),
-        sign: shared.sign.clone(),
-        front_proxy: shared.front_proxy.clone(),
-        address: shared.address,
-    };
     let settings = Settings {
         authentication: Some(issuer.config.clone()),
         ..Settings::default()
     };
-    Api::new(
-        server.raft.store.clone(),
-        server.raft.writer.clone(),
-        Arc::new(UpgradingKubelet),
-        identity,
-        settings,
-    )
+    server.second_api(Arc::new(UpgradingKubelet), settings)
 }
 
 struct Tls {

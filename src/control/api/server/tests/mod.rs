@@ -9,6 +9,7 @@ mod bindings;
 mod budgets;
 mod certificate_requests;
 mod compose;
+mod compression;
 mod conversion;
 mod custom_resources;
 mod deletion;
@@ -38,7 +39,7 @@ mod verbs;
 mod webhooks;
 
 use crate::standalone_server::StandaloneServer as Server;
-use crate::{NodeTransport, User};
+use crate::{Api, Identity, NodeTransport, Settings, User};
 use axum::body::Body;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -90,6 +91,20 @@ fn agent(name: &str) -> User {
 }
 
 impl Server {
+    /// Another API on this server's store.
+    fn second_api(&self, nodes: Arc<dyn NodeTransport>, settings: Settings) -> Api {
+        let shared = &self.api.inner.identity;
+        let identity = Identity {
+            token_keys: shared.token_keys.clone(),
+            root_certificates_pem: shared.root_certificates_pem.clone(),
+            sign: shared.sign.clone(),
+            front_proxy: shared.front_proxy.clone(),
+            address: shared.address,
+        };
+        let (store, writer) = (self.raft.store.clone(), self.raft.writer.clone());
+        Api::new(store, writer, nodes, identity, settings)
+    }
+
     /// Sends a request as `user` (`None`: anonymous). Returns the response's code and body.
     async fn as_user(&self, user: Option<User>, text: &str, body: Value) -> (u16, Value) {
         let (method, path) = text.split_once(' ').unwrap();
