@@ -17,6 +17,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
+#[global_allocator]
+static ALLOCATOR: coracle_allocator::Allocator = coracle_allocator::Allocator;
+
 const DAYS: i64 = 33;
 const WORKLOADS: u32 = 40;
 const JOBS_A_MONTH: i64 = 10_000;
@@ -92,6 +95,8 @@ fn directory_kib(directory: &Path) -> Result<u64, Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
+    // The heap is set up as in a node.
+    coracle_allocator::heap::configure();
     let arguments: Vec<String> = std::env::args().collect();
     let [_, scenario, run_dir, card_dir, ..] = arguments.as_slice() else {
         return Err("run benches/history.sh".into());
