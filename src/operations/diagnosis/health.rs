@@ -26,6 +26,7 @@ pub const PROBING: Checks = Checks {
     network: true,
     write: false,
     is_routine: true,
+    is_for_history: false,
     is_itemized: false,
     uptime_seconds: None,
 };

@@ -101,7 +101,12 @@ impl ProblemRecorder {
             if network {
                 probed = Instant::now();
             }
-            Box::pin(health.status(Checks { network, ..PROBING })).await;
+            Box::pin(health.status(Checks {
+                network,
+                is_for_history: true,
+                ..PROBING
+            }))
+            .await;
             pause = PAUSE_MAX.min(pause * 2);
         }
     }

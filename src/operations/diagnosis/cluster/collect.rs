@@ -50,6 +50,8 @@ pub struct Checks {
     pub write: bool,
     /// No person has asked, so remote agents are spared.
     pub is_routine: bool,
+    /// Only the history wants it, so remote agents are spared for longer.
+    pub is_for_history: bool,
     /// Every problem stands on its own: none is folded into its cause or silenced. Only those of other clusters are
     /// left out.
     pub is_itemized: bool,
@@ -116,7 +118,7 @@ pub async fn collect(
     let mut nodes = Vec::new();
     each(client, "/api/v1/nodes", &mut |node| nodes.push(node)).await?;
     crate::gather::heartbeat::add_to(client, &mut nodes).await;
-    let spared = remote.spared(&nodes, checks.is_routine);
+    let spared = remote.spared(&nodes, checks);
     let quorum = has_quorum(client).boxed().shared();
     let has_lost_quorum = AtomicBool::new(false);
     let give_up = async {

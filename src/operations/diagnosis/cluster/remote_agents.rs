@@ -3,6 +3,7 @@
 //!
 //! Their urgent problems are still seen at once: these become conditions of the Node, and a report counts only for one version of that.
 
+use super::Checks;
 use crate::problem::{Code, Problem, Severity};
 use coracle_object::json_fields::{boolean, list, text};
 use parking_lot::Mutex;
@@ -14,6 +15,8 @@ use tokio::time::Instant;
 
 const AGE_MAX: Duration = Duration::from_mins(5);
 const METERED_AGE_MAX: Duration = Duration::from_hours(3);
+/// The history checks without having been asked for, so it takes reports that are older by this much.
+const HISTORY_GRACE: Duration = Duration::from_hours(24);
 const SERVER_LABEL: &str = "/metadata/labels/node-role.kubernetes.io~1control-plane";
 
 pub struct RemoteAgents {
@@ -32,7 +35,8 @@ struct State {
 }
 
 struct Report {
-    node_version: String,
+    /// `None`: the report is in doubt.
+    node_version: Option<String>,
     expiry: Instant,
     content: Value,
 }
@@ -59,23 +63,27 @@ impl RemoteAgents {
     pub(super) fn spared<'a>(
         &self,
         nodes: &'a [Value],
-        is_routine: bool,
+        checks: Checks,
     ) -> BTreeMap<&'a str, Option<Value>> {
         let mut state = self.state.lock();
         (state.reports).retain(|known, _| nodes.iter().any(|node| name(node) == known));
+        let grace = HISTORY_GRACE * u32::from(checks.is_for_history);
         let spare = |node| {
             let report = state.reports.get(name(node));
             let is_remote =
                 report.is_some_and(|report| is_metered(&report.content)) || self.is_far_agent(node);
             let current = report.filter(|report| {
-                report.node_version == version(node) && Instant::now() < report.expiry
+                report.node_version.as_deref() == Some(version(node))
+                    && Instant::now() < report.expiry + grace
             });
             is_remote.then(|| (name(node), current.map(|report| report.content.clone())))
         };
-        let nodes = nodes.iter().filter(|_| is_routine && !state.was_cut_off);
+        let nodes = nodes
+            .iter()
+            .filter(|_| checks.is_routine && !state.was_cut_off);
         let spared: BTreeMap<_, _> = nodes.filter_map(spare).collect();
         (state.certificates)
-            .take_if(|(time, _)| spared.is_empty() || time.elapsed() >= METERED_AGE_MAX);
+            .take_if(|(time, _)| spared.is_empty() || time.elapsed() >= METERED_AGE_MAX + grace);
         spared
     }
 
@@ -95,7 +103,7 @@ impl RemoteAgents {
             return;
         };
         let report = Report {
-            node_version: version(node).to_owned(),
+            node_version: Some(version(node).to_owned()),
             expiry: Instant::now() + age_max,
             content: content.clone(),
         };
@@ -114,7 +122,7 @@ impl RemoteAgents {
             .filter(|object| object.kind == "Node");
         for node in nodes {
             if let Some(report) = state.reports.get_mut(&node.name) {
-                report.expiry = Instant::now();
+                report.node_version = None;
             }
         }
     }
@@ -150,7 +158,11 @@ mod tests {
         nodes[3]["metadata"]["labels"] = json!({"node-role.kubernetes.io/control-plane": "true"});
         let agents = RemoteAgents::new(|address| address.is_loopback());
         let has_report = |nodes: &[Value], is_routine| -> Value {
-            let spared = agents.spared(nodes, is_routine).into_iter();
+            let checks = Checks {
+                is_routine,
+                ..Checks::default()
+            };
+            let spared = agents.spared(nodes, checks).into_iter();
             spared.map(|(name, kept)| (name, kept.is_some())).collect()
         };
         let ask_all = |nodes: &[Value]| {
@@ -175,6 +187,11 @@ mod tests {
         assert_eq!(has_report(&nodes, true), kept(true, true));
         tokio::time::advance(AGE_MAX).await;
         assert_eq!(has_report(&nodes, true), kept(false, true));
+        let for_history = Checks {
+            is_for_history: true,
+            ..crate::health::PROBING
+        };
+        assert!(agents.spared(&nodes, for_history)["far"].is_some());
         nodes[1]["metadata"]["resourceVersion"] = "2".into();
         assert_eq!(has_report(&nodes, true), kept(false, false));
         ask_all(&nodes);
