@@ -46,7 +46,7 @@ impl Content for DayFile {
     }
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Days {
     /// The oldest first.
     pub list: VecDeque<Day>,

@@ -40,8 +40,11 @@ pub(super) struct Checked {
 
 impl Packed {
     pub fn of(content: &impl Content) -> io::Result<Packed> {
-        let encoded = content.encode()?;
-        Ok(Packed(lz4_flex::block::compress_prepend_size(&encoded)))
+        Ok(Packed::of_bytes(&content.encode()?))
+    }
+
+    pub fn of_bytes(encoded: &[u8]) -> Packed {
+        Packed(lz4_flex::block::compress_prepend_size(encoded))
     }
 
     pub fn size(&self) -> usize {
@@ -72,26 +75,33 @@ fn checksum(generation: u64, packed: &[u8]) -> u32 {
 
 impl Checked {
     pub fn read(path: &Path) -> Result<Checked, ReadError> {
-        let mut bytes = Vec::new();
-        let file = File::open(path);
-        match file.and_then(|file| file.take(BYTES_MAX as u64).read_to_end(&mut bytes)) {
+        let read = || {
+            let file = File::open(path)?;
+            let size = file.metadata()?.len().min(BYTES_MAX as u64);
+            let mut bytes = Vec::with_capacity(size as usize);
+            file.take(size).read_to_end(&mut bytes).map(|_| bytes)
+        };
+        match read() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(ReadError::Missing),
             Err(error) => Err(ReadError::Io(error)),
-            Ok(_) => Checked::parse(&bytes).ok_or(ReadError::Damaged),
+            Ok(bytes) => Checked::parse(bytes).ok_or(ReadError::Damaged),
         }
     }
 
-    fn parse(bytes: &[u8]) -> Option<Checked> {
+    fn parse(mut bytes: Vec<u8>) -> Option<Checked> {
         let (stored_checksum, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
         let (generation, rest) = rest.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
         let generation = u64::from_le_bytes(*generation);
-        let packed = rest.get(..u32::from_le_bytes(*length) as usize)?;
+        let length = u32::from_le_bytes(*length) as usize;
+        if checksum(generation, rest.get(..length)?).to_le_bytes() != *stored_checksum {
+            return None;
+        }
 
-        (checksum(generation, packed).to_le_bytes() == *stored_checksum).then(|| Checked {
-            generation,
-            packed: Packed(packed.to_vec()),
-        })
+        bytes.drain(..bytes.len() - rest.len());
+        bytes.truncate(length);
+        let packed = Packed(bytes);
+        Some(Checked { generation, packed })
     }
 
     pub fn decode<T: Content>(&self) -> Result<T, ReadError> {
@@ -120,9 +130,11 @@ pub(super) fn copies(directory: &Path, name: &str) -> [(PathBuf, Result<Checked,
 
 /// A power cut during this leaves the other copy.
 pub(super) fn overwrite_older_copy(directory: &Path, name: &str, packed: Packed) -> io::Result<()> {
-    let [(_, newer), (path, older)] = copies(directory, name);
-    let bytes = packed.into_file(newer.map_or(0, |newer| newer.generation.saturating_add(1)));
-    if older.is_err() {
+    let generations =
+        copies(directory, name).map(|(path, copy)| (path, copy.ok().map(|it| it.generation)));
+    let [(_, newer), (path, older)] = generations;
+    let bytes = packed.into_file(newer.map_or(0, |newer| newer.saturating_add(1)));
+    if older.is_none() {
         // New blocks also mend a bad sector.
         return coracle_host::replace_private(&path, &bytes);
     }

@@ -12,7 +12,7 @@ use std::mem::discriminant;
 
 const EXITS_MAX: usize = 50;
 const EXITS_OF_WORKLOAD_MAX: usize = 5;
-const PROBLEMS_MAX: usize = 200;
+const PROBLEMS_MAX: usize = 100;
 const SPANS_OF_PROBLEM_MAX: usize = 10;
 const TITLE_CHARS_MAX: usize = 160;
 /// For each other kind, so that a crash loop displaces no power cut. It is a boot or a release a day.

@@ -273,7 +273,7 @@ pub fn exercise_decoders(bytes: &[u8], query: &NodeQuery) -> Report {
     ];
     for mut table in tables.into_iter().flatten() {
         table.add(query.until, Some(&Board::default()), &[]);
-        table.without_minutes().read("node", &mut report);
+        table.read("node", &mut report);
     }
     for event in Journal::decode(bytes).iter().flat_map(Journal::events) {
         report.add_event("node", event.clone());

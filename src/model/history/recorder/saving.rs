@@ -250,11 +250,12 @@ impl Recorder {
         let packed = if keeps_minutes {
             Packed::of(recent)?
         } else {
-            Packed::of(&Recent {
-                table: recent.table.without_minutes(),
-                days: recent.days.clone(),
-                schedule: recent.schedule.clone(),
-            })?
+            let fields = (
+                recent.table.without_minutes(),
+                &recent.days,
+                &recent.schedule,
+            );
+            Packed::of_bytes(&postcard::to_vec(&fields).map_err(io::Error::other)?)
         };
         drop(state);
         write(USAGE_FILE, packed)

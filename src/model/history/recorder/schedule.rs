@@ -28,7 +28,7 @@ pub(super) enum Urgency {
     Start,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Schedule {
     seconds_since_regular: u64,
     /// Set while the interval is shorter than the regular one.

@@ -7,6 +7,7 @@ use crate::query::{DAY, HOUR};
 use crate::report::ReportBuilder;
 use crate::usage::{Add, Board, BoardState, Usage};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 pub(super) const MINUTE: i64 = 60;
@@ -52,9 +53,11 @@ impl Row {
     }
 
     fn add_workload(&mut self, id: Id, added: &Usage) {
-        match self.workloads.iter_mut().find(|(known, _)| *known == id) {
-            Some((_, usage)) => usage.add(added),
-            None => self.workloads.push((id, *added)),
+        if let Some((_, usage)) = self.workloads.iter_mut().find(|(known, _)| *known == id) {
+            usage.add(added);
+        } else {
+            self.workloads.reserve_exact(1);
+            self.workloads.push((id, *added));
         }
     }
 
@@ -69,7 +72,7 @@ impl Row {
 }
 
 /// The newest row of each tier is its last.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Table {
     names: BTreeMap<Id, Workload>,
     minutes: VecDeque<Row>,
@@ -91,13 +94,12 @@ impl Table {
         let start = now - now.rem_euclid(MINUTE);
         let is_new = self.own_rows == 0 || self.minutes.back().is_none_or(|row| row.start != start);
         if is_new {
-            if let Some(finished) = self.minutes.back_mut() {
-                finished.workloads.shrink_to_fit();
-            }
-            self.age(MINUTES_KEPT - 1);
+            self.age();
             self.minutes.push_back(Row {
                 start,
-                ..Row::default()
+                board: None,
+                // With its exact size, it fills the hole that an old row has just left in the heap.
+                workloads: Vec::with_capacity(workloads.len()),
             });
             self.own_rows += 1;
         }
@@ -128,9 +130,12 @@ impl Table {
         id
     }
 
-    fn age(&mut self, minutes_kept: usize) {
-        fold(&mut self.minutes, minutes_kept, &mut self.quarters, QUARTER);
-        fold(&mut self.quarters, QUARTERS_KEPT, &mut self.hours, HOUR);
+    /// Makes room for another minute.
+    fn age(&mut self) {
+        let old = self.minutes.len().saturating_sub(MINUTES_KEPT - 1);
+        fold(self.minutes.drain(..old), &mut self.quarters, QUARTER);
+        let old = self.quarters.len().saturating_sub(QUARTERS_KEPT);
+        fold(self.quarters.drain(..old), &mut self.hours, HOUR);
         self.hours
             .drain(..self.hours.len().saturating_sub(HOURS_KEPT));
     }
@@ -185,12 +190,22 @@ impl Table {
         true
     }
 
-    /// A copy for the card, which is a third smaller without the minutes.
-    pub fn without_minutes(&self) -> Table {
-        let mut table = self.clone();
-        // The last minute tells when a gap begins.
-        table.age(1);
-        table
+    /// The table as the card gets it: a third smaller, with only the last minute, which tells when a gap begins. It has the
+    /// table's fields in their order. A copy of all rows would leave holes in the heap.
+    pub fn without_minutes(&self) -> impl Serialize + '_ {
+        let mut newest_quarters = VecDeque::new();
+        let older_minutes = self.minutes.range(..self.minutes.len().saturating_sub(1));
+        fold(older_minutes.cloned(), &mut newest_quarters, QUARTER);
+
+        let quarters = self.quarters.iter().map(Cow::Borrowed);
+        let quarters = quarters.chain(newest_quarters.into_iter().map(Cow::Owned));
+        let last_minute = Vec::from_iter(self.minutes.back());
+        (
+            &self.names,
+            last_minute,
+            Vec::from_iter(quarters),
+            &self.hours,
+        )
     }
 
     /// The oldest hours, once they fill a file. The newest hour is not among them, because it may still grow.
@@ -245,18 +260,13 @@ impl Table {
     }
 }
 
-/// Moves all but `kept` rows into the next tier, whose rows span `step` seconds.
-fn fold(from: &mut VecDeque<Row>, kept: usize, into: &mut VecDeque<Row>, step: i64) {
-    for row in from.drain(..from.len().saturating_sub(kept)) {
+/// Adds rows to a tier whose rows span `step` seconds.
+fn fold(rows: impl Iterator<Item = Row>, into: &mut VecDeque<Row>, step: i64) {
+    for row in rows {
         let start = row.start.saturating_sub(row.start.rem_euclid(step));
         match into.back_mut() {
             Some(last) if last.start == start => last.add(&row),
-            last => {
-                if let Some(finished) = last {
-                    finished.workloads.shrink_to_fit();
-                }
-                into.push_back(Row { start, ..row });
-            }
+            _ => into.push_back(Row { start, ..row }),
         }
     }
 }
