@@ -3,7 +3,6 @@
 
 use super::data_dir::storage_health::{ObjectStore, report_through};
 use super::generation::{config_map, forks};
-use super::history::problems::ProblemRecorder;
 use super::leadership::tasks::create_default_objects;
 use super::membership::ClusterMembership;
 use super::membership::absent_nodes::dial_absent_nodes;
@@ -170,9 +169,7 @@ impl Node {
         let remote_agents = RemoteAgents::new(coracle_network::reachability::is_on_lan);
         let health = Health::new(masters.clone(), remote_agents);
         let history = self.start_history(&config).await?;
-        let problems = ProblemRecorder::new(history.clone(), &raft);
-        health.add_source(problems.clone());
-        self.run_until_stop("history of problems", problems.run(health.clone()));
+        self.record_problems(&history, &raft, &health);
         let overview = Arc::new(Overview::new(masters.clone()));
         let operations = coracle_executor::Clients {
             own: client(coracle_executor::USER, &["system:masters"]),

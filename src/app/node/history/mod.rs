@@ -1,7 +1,7 @@
 //! The node's history: opens and saves its record. Servers also add the cluster's problems, and answer readers.
 
 pub mod api;
-pub mod problems;
+mod problems;
 
 use crate::{Node, NodeConfig};
 use coracle_history::recorder::{Recorder, Settings};

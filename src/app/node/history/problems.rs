@@ -2,6 +2,7 @@
 //!
 //! It takes every status that this server collects for somebody else, and checks by itself only when there was none.
 
+use crate::Node;
 use coracle_diagnosis::cluster::{Checks, ClusterStatus};
 use coracle_diagnosis::health::{Health, PROBING, Source};
 use coracle_diagnosis::history::recorded_problems;
@@ -22,7 +23,7 @@ const TICK: Duration = Duration::from_secs(20);
 const PAUSE_MIN: Duration = Duration::from_mins(1);
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 
-pub struct ProblemRecorder {
+struct ProblemRecorder {
     recorder: Recorder,
     store: Store,
     writer: Writer,
@@ -55,10 +56,15 @@ impl Source for ProblemRecorder {
     }
 }
 
-impl ProblemRecorder {
-    pub fn new(recorder: Recorder, raft: &Raft) -> Arc<ProblemRecorder> {
-        Arc::new(ProblemRecorder {
-            recorder,
+impl Node {
+    pub(crate) fn record_problems(
+        &mut self,
+        recorder: &Recorder,
+        raft: &Raft,
+        health: &Arc<Health>,
+    ) {
+        let problems = Arc::new(ProblemRecorder {
+            recorder: recorder.clone(),
             store: raft.store.clone(),
             writer: raft.writer.clone(),
             control: raft.control(),
@@ -66,14 +72,18 @@ impl ProblemRecorder {
                 time: Instant::now(),
                 has_cut_off_pods: false,
             }),
-        })
+        });
+        health.add_source(problems.clone());
+        self.run_until_stop("history of problems", problems.run(health.clone()));
     }
+}
 
+impl ProblemRecorder {
     fn is_responsible(&self) -> bool {
         self.control.status().leads || !self.writer.has_leader()
     }
 
-    pub async fn run(self: Arc<Self>, health: Arc<Health>) {
+    async fn run(self: Arc<Self>, health: Arc<Health>) {
         let (mut known_signs, mut pause, mut probed) = (None, PAUSE_MIN, Instant::now());
         loop {
             ticks::sleep(TICK).await;
