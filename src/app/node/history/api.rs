@@ -65,7 +65,7 @@ impl HistoryApi {
         };
 
         access.restrict(&query.selection, &mut report);
-        let json = serde_json::to_string(&report);
+        let json = coracle_containment::block_in_place(|| serde_json::to_string(&report));
         Ok(json_response(
             200,
             json.map_err(|error| ApiError::internal(error.to_string()))?,

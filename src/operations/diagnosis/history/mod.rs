@@ -44,7 +44,9 @@ async fn get(client: &Client, path: &str, query: &[(&str, String)]) -> Result<Re
         http::Uri::try_from(format!("{path}?{query}")).map_err(|it| invalid(&it))?;
 
     let bytes = read_body(client.request(request).await?).await?;
-    serde_json::from_slice(&bytes).map_err(|error| invalid(&error))
+    // A namespace's month has megabytes, and a slow server has few workers.
+    coracle_containment::block_in_place(|| serde_json::from_slice(&bytes))
+        .map_err(|error| invalid(&error))
 }
 
 /// Merges the answers of the nodes. `None`: the selected node does not exist.
