@@ -1,4 +1,4 @@
-//! Makes reads reach the disk.
+//! Makes reads and writes reach the disk.
 
 use std::fs::File;
 
@@ -12,4 +12,18 @@ pub fn drop_cached_pages(file: &File) {
         // If it refuses, the next read is merely answered from memory.
         let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }
+}
+
+/// Hands a file's changed pages to the card, without a flush.
+#[cfg(target_os = "linux")]
+pub fn write_back(file: &File) -> std::io::Result<()> {
+    use std::os::fd::AsRawFd;
+
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+        | libc::SYNC_FILE_RANGE_WRITE
+        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    #[allow(unsafe_code)]
+    // SAFETY: the call takes only numbers.
+    let result = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
+    Ok(nix::errno::Errno::result(result).map(drop)?)
 }

@@ -12,7 +12,6 @@ use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl};
 use nix::sys::statfs::{EXT4_SUPER_MAGIC, fstatfs};
 use std::fs;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -180,7 +179,7 @@ impl Files {
         self.holes.fill(&self.data, zeros)?;
 
         if self.shares_flushes {
-            write_back(&self.blocks)?;
+            coracle_host::write_back(&self.blocks)?;
         } else {
             self.blocks.sync_data()?;
         }
@@ -190,17 +189,6 @@ impl Files {
 
 fn slots_length(bytes: u64) -> u64 {
     bytes.div_ceil(REGION_BYTES) * Files::SLOT_BYTES
-}
-
-/// Hands a file's changed pages to the card, without a flush.
-fn write_back(file: &fs::File) -> io::Result<()> {
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-        | libc::SYNC_FILE_RANGE_WRITE
-        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-    #[allow(unsafe_code)]
-    // SAFETY: the call takes only numbers.
-    let result = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
-    Ok(Errno::result(result).map(drop)?)
 }
 
 fn aligned(buffer: &mut [u8], length: usize) -> io::Result<&mut [u8]> {
