@@ -12,7 +12,7 @@ tests![
     every_file_of_a_single_server_and_an_agent_is_damaged,
     a_server_of_three_gets_store_and_keys_from_the_others,
     a_single_server_loses_writes_only_when_told_to,
-    a_store_that_cannot_write_a_large_page_recovers_by_itself,
+    a_store_that_cannot_write_a_large_value_recovers_by_itself,
     a_dying_card_takes_its_server_out_of_service =
         || in_mount_namespace(a_dying_card_takes_its_server_out_of_service),
 ];
@@ -251,8 +251,8 @@ fn a_single_server_loses_writes_only_when_told_to() {
     await_secret(&node, "early");
 }
 
-/// sled stores such a page in a file of its own.
-fn a_store_that_cannot_write_a_large_page_recovers_by_itself() {
+/// Such a value has a file of its own.
+fn a_store_that_cannot_write_a_large_value_recovers_by_itself() {
     crate::common::host::require_programs(&["chattr"]);
     let lab = Lab::cluster(1, 0);
     let node = &lab.nodes[0];
@@ -268,8 +268,8 @@ fn a_store_that_cannot_write_a_large_page_recovers_by_itself() {
     let text = "x".repeat(100_000);
     let data = format!("--from-literal=text={text}");
     for (name, cause, undo) in [
-        ("refused", "chattr +i blobs", "chattr -i blobs"),
-        ("gone", "rm -r blobs", "true"),
+        ("refused", "chattr +i values", "chattr -i values"),
+        ("gone", "rm -r values", "true"),
     ] {
         let (before, logged) = (starts(), node.log().len());
         shell(cause);

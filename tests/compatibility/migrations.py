@@ -11,7 +11,7 @@ from checks import eventually, require, shell
 from fixture import Fixture
 from nodes import POLL_SECONDS, REQUEST_TIMEOUT_SECONDS, Node
 
-FORMAT = 3
+FORMAT = 4
 KUBELET_PORT = 10250
 NETWORKING = "/apis/networking.k8s.io/v1"
 # The first release had none of these.
@@ -27,6 +27,9 @@ def data_format(node: Node) -> None:
     """The directory has today's format and second copies, and nothing in it was taken for damage."""
     require((node.data / "format").read_text().startswith(f"{FORMAT} "), f"`format` does not say {FORMAT}")
     require(json.loads((node.data / "host.json").read_text()).get("format") == FORMAT, "host.json has no format")
+
+    database = "store/db" if node.role == "server" else "replica/rows"
+    require((node.data / database / "values").is_dir(), f"{database} has kept its old layout")
 
     mirrored = ["identity/node.key", "cluster.json"]
     if node.role == "server":

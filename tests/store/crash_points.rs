@@ -9,7 +9,8 @@ use crate::semantics::{commit, profile, put, runtime};
 use bytes::Bytes;
 use coracle_profile::StoreProfile;
 use coracle_raft::{LocalMember, Member, MessageHandler, NodeId, PeerError, PeerTransport, Raft};
-use coracle_store::{Expect, Key, ListOptions};
+use coracle_store::migration::convert;
+use coracle_store::{Expect, Key, Layout, ListOptions};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
@@ -33,23 +34,26 @@ enum Workload {
     Create,
     /// Purges that remove every file of the log.
     PurgeAll,
-    /// Purges of full files, while the entries' effects are only in memory. sled stores such values in files of their own.
+    /// Purges of full files, while the entries' effects are only in memory. Such values have files of their own.
     PurgeLarge,
     RotateKeys,
     /// A follower gets a snapshot in place of its state and log.
     Snapshot,
     /// The same with a slow call: the installation and the purge of the old log run in different threads.
     SlowSnapshot,
+    /// The stopped store goes back to the previous data format, and forward again.
+    Convert,
 }
 
-use Workload::{Create, PurgeAll, PurgeLarge, RotateKeys, SlowSnapshot, Snapshot};
-const WORKLOADS: [Workload; 6] = [
+use Workload::{Convert, Create, PurgeAll, PurgeLarge, RotateKeys, SlowSnapshot, Snapshot};
+const WORKLOADS: [Workload; 7] = [
     Create,
     PurgeAll,
     PurgeLarge,
     RotateKeys,
     Snapshot,
     SlowSnapshot,
+    Convert,
 ];
 
 impl Workload {
@@ -77,6 +81,7 @@ impl Workload {
                 "maps/large".to_owned(),
                 format!("{number}{}", "-".repeat(900_000)),
             ),
+            (Convert, key @ (1 | 2)) => (format!("maps/{key}"), number.to_string().repeat(20_000)),
             (_, key @ (0 | 1)) => (format!("secrets/{key}"), number.to_string()),
             (_, key) => (format!("maps/{key}"), number.to_string()),
         }
@@ -190,10 +195,15 @@ impl Cluster {
             self.handlers.lock().unwrap().clear();
             self.write_until_purged().await;
         }
+        if self.workload == Convert {
+            self.handlers.lock().unwrap().clear();
+            self.leader.close().await;
+        }
     }
 
     async fn run(self) {
         match self.workload {
+            Convert => unreachable!("its store stays closed"),
             Create => {
                 self.write(3).await;
                 self.handlers.lock().unwrap().clear();
@@ -234,7 +244,17 @@ impl Cluster {
             assert!(held == expected, "wrong objects at revision {found}");
         }
         self.write(1).await;
+
+        let set_aside = Path::new(&LEADER.to_string()).join("damaged/db");
+        assert!(!set_aside.exists(), "the state was rebuilt");
     }
+}
+
+fn convert_leader(layout: Layout) {
+    let database = coracle_raft::database_directory(Path::new(&LEADER.to_string()));
+    let database = std::path::absolute(database).unwrap();
+    convert(&database, layout).unwrap();
+    assert_eq!(Layout::of(&database).unwrap(), Some(layout));
 }
 
 pub fn child(task: &str) -> ! {
@@ -252,6 +272,15 @@ pub fn child(task: &str) -> ! {
     // The log warns when it repairs itself.
     let warnings = tracing_subscriber::fmt().with_env_filter("coracle_raft::log=warn");
     warnings.with_writer(std::io::stderr).init();
+    if workload == Convert && step == "run" {
+        convert_leader(Layout::Pages);
+        convert_leader(Layout::ValueFiles);
+        std::process::exit(0)
+    }
+    if workload == Convert && step == "check" {
+        convert_leader(Layout::ValueFiles);
+    }
+
     let runtime = runtime();
     runtime.block_on(async {
         let work = async {

@@ -119,7 +119,8 @@ pub fn main(source: Source) -> ExitCode {
         .as_deref()
         .is_some_and(coracle_upgrade::node::guard::is_guard)
     {
-        return upgrade::run_guard(&arguments.collect::<Vec<_>>());
+        let arguments = Vec::from_iter(arguments);
+        return upgrade::run_guard(&arguments, coracle_node::migration::prepare_downgrade);
     }
     if verb.as_deref().is_some_and(|verb| verb == STEP_VERB) {
         return upgrade::run_step(&arguments.collect::<Vec<_>>());

@@ -174,6 +174,7 @@ impl Node {
     ) -> Result<Client, anyhow::Error> {
         let directory = coracle_agent_cache::directory(&config.data_dir);
         let of = directory.clone();
+        crate::migration::convert_databases(&config.data_dir).await?;
         let replica = tokio::task::spawn_blocking(move || Replica::open(&of)).await?;
         let replica =
             replica.context("cannot open the replica of the objects that this node's pods need")?;

@@ -19,7 +19,7 @@ mod leadership;
 pub mod local_view;
 mod maintenance;
 pub mod membership;
-mod migration;
+pub mod migration;
 pub mod network;
 mod operations;
 mod pki;

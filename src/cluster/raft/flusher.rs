@@ -50,7 +50,7 @@ pub async fn run(
         let flush = move || {
             if applier.should_delay_flush(FREE_BYTES_MIN) {
                 storage::report_problem(
-                    "the store cannot finish the deletion of large objects, which first needs twice their size in free space".to_owned(),
+                    "the store cannot finish the deletion of many objects, which first needs twice their size in free space".to_owned(),
                     "free some space on the node's disk",
                     DELAY_SHOWN,
                 );

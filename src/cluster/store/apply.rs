@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// Rows per batch when the whole state is replaced.
+/// Deletions per batch when the whole state is replaced.
 const REPLACE_ROWS: usize = 256;
 
 /// Applies transactions in order, without flushing.
@@ -181,7 +181,9 @@ impl Applier {
         let changes = past.iter().map(|entry| &entry.change);
         self.shared.usage.record(changes);
         for entry in &past {
-            if let Some(row) = entry.before.as_ref().filter(|row| row.revision <= start) {
+            if let Some(row) = entry.before.as_ref().filter(|row| row.revision <= start)
+                && !self.shared.engine.has_own_file(row.json.len())
+            {
                 self.shared
                     .dirty()
                     .count_replaced(&entry.change.key.0, row.json.len());
@@ -238,7 +240,7 @@ impl Applier {
         for object in objects {
             let (key, row) = object?;
             batch.put(rows::object_key(&key), row.encode());
-            if batch.rows.len() >= REPLACE_ROWS {
+            if batch.is_full() {
                 self.shared.write(std::mem::take(&mut batch))?;
             }
         }
@@ -276,7 +278,7 @@ impl Applier {
         cost > 0 && !self.shared.engine.has_space(cost + needed_by_writes)
     }
 
-    /// Deleting large rows first takes space: sled writes their pages again, and keeps the old ones for a while.
+    /// Deleting rows from sled first takes space: it writes their pages again, and keeps the old ones for a while.
     fn deletion_cost(&self) -> u64 {
         2 * self.shared.dirty().deleted_bytes()
     }

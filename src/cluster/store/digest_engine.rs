@@ -278,6 +278,10 @@ impl Engine for DigestEngine {
         self.inner.has_space(extra_bytes)
     }
 
+    fn has_own_file(&self, value_bytes: usize) -> bool {
+        self.inner.has_own_file(value_bytes)
+    }
+
     /// Also fails if the files have an older state.
     fn reload(&self) -> Result<(), EngineError> {
         let state = self.state.lock();

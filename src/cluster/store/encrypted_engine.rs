@@ -110,6 +110,9 @@ impl EncryptedEngine {
             let mut after = key.to_vec();
             after.push(0);
             next = Some(after);
+            if batch.is_full() {
+                break;
+            }
         }
         if !batch.rows.is_empty() {
             self.inner.write(batch)?;
@@ -164,6 +167,10 @@ impl Engine for EncryptedEngine {
 
     fn has_space(&self, extra_bytes: u64) -> bool {
         self.inner.has_space(extra_bytes)
+    }
+
+    fn has_own_file(&self, value_bytes: usize) -> bool {
+        self.inner.has_own_file(value_bytes)
     }
 
     fn reload(&self) -> Result<(), EngineError> {

@@ -6,6 +6,9 @@
 use bytes::Bytes;
 use postcard::{DecodeError, DeserializerError};
 
+const BATCH_ROWS_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 2 << 20;
+
 /// An error of the storage engine or its disk.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
@@ -46,6 +49,12 @@ impl Batch {
     pub fn delete(&mut self, key: Vec<u8>) {
         self.rows.push((key, None));
     }
+
+    /// Whether a long job should write this batch and begin another, which bounds its memory.
+    pub fn is_full(&self) -> bool {
+        let values = self.rows.iter().filter_map(|(_, value)| value.as_ref());
+        self.rows.len() >= BATCH_ROWS_MAX || values.map(Vec::len).sum::<usize>() >= BATCH_BYTES_MAX
+    }
 }
 
 /// An ordered key-value storage engine.
@@ -70,6 +79,11 @@ pub trait Engine: std::fmt::Debug + Send + Sync + 'static {
     /// because an engine may not recover from a full disk.
     fn has_space(&self, _extra_bytes: u64) -> bool {
         true
+    }
+
+    /// Whether a value of this size is stored apart, so that its deletion takes no space. Never blocks.
+    fn has_own_file(&self, _value_bytes: usize) -> bool {
+        false
     }
 
     /// The error after which the engine writes no more, even if no call has returned it yet. Never blocks.

@@ -15,6 +15,7 @@
 
 mod apply;
 mod cache_estimate;
+mod database;
 pub mod digest_engine;
 pub mod disk;
 pub mod encrypted_engine;
@@ -25,6 +26,7 @@ mod history;
 pub mod key_encryption_key;
 mod key_filter;
 mod list;
+pub mod migration;
 mod pinned;
 mod pins;
 mod rows;
@@ -40,9 +42,12 @@ mod std_disk;
 mod subscriptions;
 mod summaries;
 mod usage;
+mod value_files;
 mod watch;
 mod write_buffer;
 
+#[cfg(test)]
+mod database_tests;
 #[cfg(test)]
 mod history_tests;
 #[cfg(test)]
@@ -57,6 +62,7 @@ mod usage_tests;
 mod write_buffer_tests;
 
 pub use apply::Applier;
+pub use database::Layout;
 pub use list::PAGE_BYTES_MAX;
 pub use pinned::PinnedRevision;
 pub use pins::PinError;

@@ -69,12 +69,6 @@ struct SyncState {
 }
 
 impl SledDatabase {
-    pub(super) fn has_free_bytes(&self, bytes: u64) -> bool {
-        StdDisk
-            .free_bytes(&self.dir)
-            .is_ok_and(|free| free >= bytes)
-    }
-
     /// Opens or creates the database in `dir`.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<SledDatabase, EngineError> {
         wait_until_unlocked(dir)?;
@@ -299,7 +293,8 @@ impl Engine for SledDatabase {
     }
 
     fn has_space(&self, extra_bytes: u64) -> bool {
-        self.has_free_bytes(FREE_BYTES_MIN + extra_bytes)
+        let free = StdDisk.free_bytes(&self.dir);
+        free.is_ok_and(|free| free >= FREE_BYTES_MIN + extra_bytes)
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {
@@ -309,6 +304,10 @@ impl Engine for SledDatabase {
     fn write_error(&self) -> Option<EngineError> {
         self.db.write_error()
     }
+}
+
+pub fn exists(dir: &Path) -> std::io::Result<bool> {
+    dir.join(DATA).try_exists()
 }
 
 /// Waits until no thread of this process holds the data file of a dropped database, or for [`UNLOCK_TIMEOUT`]; then sled

@@ -1,10 +1,10 @@
 //! The [`Engine`] on sled. It can close and open its database while in use, because sled's file never shrinks.
 
 use super::StdDisk;
-use super::digest_engine::all_rows;
+use super::database::{self, Database, Layout};
 use super::disk::Disk;
 use super::engine::{Batch, Engine, EngineError, Rows};
-use super::sled_database::{self, SledDatabase, wait_until_unlocked};
+use super::sled_database::wait_until_unlocked;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use std::collections::VecDeque;
@@ -18,7 +18,7 @@ const OLD: &str = "old";
 /// Size of a batch of the copy.
 const COPY_BYTES: usize = 1024 * 1024;
 /// A rewrite gives up while the log still has the 16 MiB below which it refuses writes.
-const COPY_FREE_BYTES_MIN: u64 = 24 * 1024 * 1024;
+pub(super) const COPY_FREE_BYTES_MIN: u64 = 24 * 1024 * 1024;
 /// sled splits a page at this many rows, whatever their size, and then writes it and both halves.
 const PAGE_ROWS: usize = 17;
 /// How long new readers wait for earlier ones to finish. After that the database stays open.
@@ -29,22 +29,30 @@ const READERS_POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub struct SledEngine {
     dir: PathBuf,
     cache_bytes: u64,
+    /// As it was opened. Only a migration changes it, and then closes the engine.
+    layout: Layout,
     /// An error: it could not be opened again.
-    database: RwLock<Result<Arc<SledDatabase>, EngineError>>,
+    database: RwLock<Result<Arc<Database>, EngineError>>,
 }
 
 impl SledEngine {
     /// Opens or creates the database in `dir`.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<SledEngine, EngineError> {
+        let database = open_database(dir, cache_bytes)?;
         Ok(SledEngine {
             dir: dir.to_owned(),
             cache_bytes,
-            database: RwLock::new(Ok(open_database(dir, cache_bytes)?)),
+            layout: database.layout(),
+            database: RwLock::new(Ok(database)),
         })
     }
 
-    fn database(&self) -> Result<Arc<SledDatabase>, EngineError> {
+    fn database(&self) -> Result<Arc<Database>, EngineError> {
         self.database.read().clone()
+    }
+
+    pub(super) fn has_free_bytes(&self, bytes: u64) -> Result<bool, EngineError> {
+        Ok(StdDisk.free_bytes(&self.dir)? >= bytes)
     }
 
     /// Closes the database, calls `meanwhile`, and opens it again. Does nothing if readers do not finish in time.
@@ -65,26 +73,41 @@ impl SledEngine {
         slot.clone().and(done)
     }
 
-    fn copy_to(&self, dir: &Path) -> Result<(), EngineError> {
-        let copy = SledDatabase::open(dir, COPY_BYTES as u64)?;
+    /// Replaces the database by a compact copy with `layout`. The caller excludes writes.
+    pub(super) fn rewrite(&self, layout: Layout) -> Result<(), EngineError> {
+        let new = self.dir.with_extension(NEW);
+        let replaced = self.copy_to(&new, layout).and_then(|()| {
+            self.reopen(|| {
+                rename(&self.dir, &self.dir.with_extension(OLD))?;
+                rename(&new, &self.dir)
+            })
+        });
+        replaced.and(Ok(coracle_host::remove_if_present(&new)?))
+    }
+
+    fn copy_to(&self, dir: &Path, layout: Layout) -> Result<(), EngineError> {
+        let copy = Database::open(dir, COPY_BYTES as u64, layout)?;
         self.copy_rows(&copy)
-            .inspect_err(|_| drop(copy.truncate()))?;
+            .inspect_err(|_| drop(copy.pages.truncate()))?;
         drop(copy);
         wait_until_unlocked(dir)
     }
 
-    fn copy_rows(&self, copy: &SledDatabase) -> Result<(), EngineError> {
+    fn copy_rows(&self, copy: &Database) -> Result<(), EngineError> {
+        let source = self.database()?;
         let (mut batch, mut bytes) = (Batch::default(), 0);
         let mut last_page = VecDeque::with_capacity(PAGE_ROWS);
-        for row in all_rows(self, &[]) {
+        for row in source.rows_for_copy(copy) {
             let (key, value) = row?;
-            last_page.truncate(PAGE_ROWS - 1);
-            last_page.push_front(value.len() as u64);
+            if !copy.layout().has_own_file(value.len()) {
+                last_page.truncate(PAGE_ROWS - 1);
+                last_page.push_front(value.len() as u64);
+            }
             bytes += key.len() + value.len();
             batch.put(key.into(), value.into());
             if bytes >= COPY_BYTES {
                 let page_bytes: u64 = last_page.iter().sum();
-                if !copy.has_free_bytes(COPY_FREE_BYTES_MIN + 2 * page_bytes) {
+                if !self.has_free_bytes(COPY_FREE_BYTES_MIN + 2 * page_bytes)? {
                     return Err(EngineError::disk_full());
                 }
                 copy.write(std::mem::take(&mut batch))?;
@@ -92,19 +115,23 @@ impl SledEngine {
             }
         }
         copy.write(batch)?;
-        copy.flush()
+        copy.finish_copy()
     }
 }
 
-/// First undoes or finishes a [`Engine::shrink`] that was interrupted.
-fn open_database(dir: &Path, cache_bytes: u64) -> Result<Arc<SledDatabase>, EngineError> {
+/// Undoes or finishes a rewrite of the database in `dir` that was interrupted.
+pub(super) fn finish_rewrite(dir: &Path) -> Result<(), EngineError> {
     let old = dir.with_extension(OLD);
     if !dir.try_exists()? && old.try_exists()? {
         rename(&old, dir)?;
     }
     coracle_host::remove_if_present(&old)?;
-    coracle_host::remove_if_present(dir.with_extension(NEW))?;
-    Ok(Arc::new(SledDatabase::open(dir, cache_bytes)?))
+    Ok(coracle_host::remove_if_present(dir.with_extension(NEW))?)
+}
+
+fn open_database(dir: &Path, cache_bytes: u64) -> Result<Arc<Database>, EngineError> {
+    finish_rewrite(dir)?;
+    Database::open(dir, cache_bytes, Layout::ValueFiles).map(Arc::new)
 }
 
 fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
@@ -119,7 +146,7 @@ impl Engine for SledEngine {
 
     fn range(&self, from: &[u8], to: &[u8]) -> Rows<'_> {
         match self.database() {
-            Ok(database) => sled_database::range(database, from, to),
+            Ok(database) => database::range(database, from, to),
             Err(error) => Box::new(std::iter::once(Err(error))),
         }
     }
@@ -147,14 +174,11 @@ impl Engine for SledEngine {
     }
 
     fn shrink(&self) -> Result<(), EngineError> {
-        let new = self.dir.with_extension(NEW);
-        let replaced = self.copy_to(&new).and_then(|()| {
-            self.reopen(|| {
-                rename(&self.dir, &self.dir.with_extension(OLD))?;
-                rename(&new, &self.dir)
-            })
-        });
-        replaced.and(Ok(coracle_host::remove_if_present(&new)?))
+        self.rewrite(self.layout)
+    }
+
+    fn has_own_file(&self, value_bytes: usize) -> bool {
+        self.layout.has_own_file(value_bytes)
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {

@@ -1,6 +1,7 @@
 //! sled on a disk that refuses its writes.
 
 use super::StdDisk;
+use super::database::{Database, Layout};
 use super::digest_engine::{DigestEngine, Trust};
 use super::engine::{Batch, Engine, EngineError};
 use std::fs;
@@ -29,11 +30,13 @@ fn must_end(test: impl FnOnce() + Send + 'static) {
     ended.recv_timeout(PATIENCE).unwrap();
 }
 
-/// Rows of 100 kB are blobs by themselves. Smaller ones get into a blob when their page is rewritten or split.
+/// In the layout of format 3, rows of 100 kB are blobs by themselves. Smaller ones get into a blob when their page is
+/// rewritten or split.
 #[test]
 fn after_a_refused_blob_no_call_and_no_drop_hangs() {
     let fails = |written, bytes| {
         let dir = tempfile::tempdir().unwrap();
+        drop(Database::open(dir.path(), 1 << 20, Layout::Pages).unwrap());
         let engine = open(dir.path());
         for key in 0..written {
             put(&engine, key, bytes).unwrap();

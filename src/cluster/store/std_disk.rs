@@ -126,12 +126,13 @@ impl Disk for StdDisk {
     }
 }
 
-/// sled needs a file for each large page, and does not recover if it gets none. Some file systems have no fixed number.
+/// A flush needs a file for each large value and page, and sled does not recover if it gets none. Some file systems have no
+/// fixed number.
 pub fn is_out_of_inodes(stat: &nix::sys::statvfs::Statvfs) -> bool {
-    stat.files() > 0 && stat.files_available() < 128
+    stat.files() > 0 && stat.files_available() < 256
 }
 
-fn create(path: &Path) -> io::Result<File> {
+pub(super) fn create(path: &Path) -> io::Result<File> {
     File::options()
         .create(true)
         .truncate(true)

@@ -19,7 +19,7 @@ pub struct WriteBuffer {
     /// `None`: deleted.
     pub rows: BTreeMap<String, Option<Row>>,
     bytes: usize,
-    /// The size of the engine's rows that the changes replace or delete.
+    /// The size of the rows in sled's pages that the changes replace or delete.
     replaced_bytes: usize,
     head: Option<Head>,
     /// Unchanged rows that transactions have checked, such as the namespace of each new object. A read from sled would wait

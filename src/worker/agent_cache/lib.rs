@@ -28,7 +28,7 @@ mod tokens;
 pub mod transport;
 mod urgency;
 
-pub use migration::mark_for_migration;
+pub use migration::{database_directory, mark_for_migration};
 pub use rows::Lookup;
 
 use bytes::Bytes;
@@ -36,7 +36,7 @@ use coracle_node_health::storage::report_repair;
 use coracle_store::disk::Disk;
 use coracle_store::engine::EngineError;
 use coracle_store::{Key, StdDisk, encryption_keys};
-use rows::Rows;
+use rows::{DATABASE, Rows};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -82,7 +82,7 @@ impl Replica {
         let rows = Rows::open(directory).or_else(|error| {
             let aside = directory.with_extension("damaged");
             std::fs::create_dir_all(&aside)?;
-            StdDisk.set_engine_aside(&directory.join("rows"), &aside.join("rows"))?;
+            StdDisk.set_engine_aside(&directory.join(DATABASE), &aside.join(DATABASE))?;
             for name in [encryption_keys::FILE, encryption_keys::COPY] {
                 if directory.join(name).try_exists()? {
                     std::fs::rename(directory.join(name), aside.join(name))?;

@@ -1,7 +1,8 @@
 //! Opens replicas that earlier releases have written.
 
 use crate::directory;
-use std::path::Path;
+use crate::rows::DATABASE;
+use std::path::{Path, PathBuf};
 
 /// An empty file: an older version has written rows without their digest.
 pub const MIGRATE: &str = "migrate";
@@ -13,4 +14,9 @@ pub fn mark_for_migration(data_dir: &Path) -> std::io::Result<()> {
         return Ok(());
     }
     coracle_host::replace_durably(&directory.join(MIGRATE), &[])
+}
+
+/// The directory of the replica's database.
+pub fn database_directory(data_dir: &Path) -> PathBuf {
+    directory(data_dir).join(DATABASE)
 }

@@ -14,6 +14,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+/// The directory of the engine's files.
+pub const DATABASE: &str = "rows";
 /// The engine's cache: an agent has 16 MiB for everything, and the replica is read only when a container starts.
 const CACHE_BYTES: u64 = 1 << 20;
 /// Limit of stored objects: a hundred pods with the objects they refer to, and a thousand Services with some
@@ -56,7 +58,7 @@ impl Rows {
         };
         let stored = Arc::new(DigestEngine::open(
             &StdDisk,
-            &directory.join("rows"),
+            &directory.join(DATABASE),
             CACHE_BYTES,
             trust,
         )?);

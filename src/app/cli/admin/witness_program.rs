@@ -50,7 +50,7 @@ pub fn main() -> ExitCode {
     if let [verb, rest @ ..] = &arguments[..]
         && coracle_upgrade::node::guard::is_guard(verb)
     {
-        return upgrade::run_guard(rest);
+        return upgrade::run_guard(rest, |_| Ok(()));
     }
     let small = match WitnessProgram::try_parse_from(std::env::args_os()) {
         Ok(small) => small,

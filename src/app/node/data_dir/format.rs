@@ -5,14 +5,21 @@ use coracle_host::mirror;
 use std::io::ErrorKind;
 use std::path::Path;
 
-pub const FORMAT: u32 = 3;
+pub const FORMAT: u32 = 4;
+/// The newest that 0.4.0 reads. It differs only in the layout of sled's databases, so a witness keeps it.
+pub const PREVIOUS_FORMAT: u32 = 3;
 pub(super) const FILE: &str = "format";
 
-/// Refuses a directory that a newer version has changed.
-pub fn check(data_dir: &Path) -> Result<(), anyhow::Error> {
+struct Recorded {
+    number: u32,
+    writer: String,
+}
+
+/// `None`: the directory is new or older than this file, or both its copies are damaged.
+fn read(data_dir: &Path) -> Result<Option<Recorded>, anyhow::Error> {
     let path = data_dir.join(FILE);
     let text = match mirror::read(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         text => text.with_context(|| path.display().to_string())?,
     };
     let text = String::from_utf8_lossy(&text);
@@ -20,9 +27,17 @@ pub fn check(data_dir: &Path) -> Result<(), anyhow::Error> {
         .trim()
         .split_once(char::is_whitespace)
         .unwrap_or((text.trim(), "a newer coracle"));
-    // Anything else is damage to both copies, and is overwritten.
-    match number.parse::<u32>() {
-        Ok(number) if number > FORMAT => anyhow::bail!(
+    let writer = writer.to_owned();
+    Ok(number
+        .parse()
+        .ok()
+        .map(|number| Recorded { number, writer }))
+}
+
+/// Refuses a directory that a newer version has changed.
+pub fn check(data_dir: &Path) -> Result<(), anyhow::Error> {
+    match read(data_dir)? {
+        Some(Recorded { number, writer }) if number > FORMAT => anyhow::bail!(
             "{}: the data has format {number}, and this version reads formats up to {FORMAT}. Nothing was changed; start it with {writer} or a later version",
             data_dir.display()
         ),
@@ -30,11 +45,16 @@ pub fn check(data_dir: &Path) -> Result<(), anyhow::Error> {
     }
 }
 
-pub fn write(data_dir: &Path) -> Result<(), anyhow::Error> {
-    let path = data_dir.join(FILE);
-    if std::fs::read(&path).is_ok_and(|text| text.starts_with(format!("{FORMAT} ").as_bytes())) {
+/// Keeps versions away that do not read format `number`. Call it before data gets that format.
+pub fn raise(data_dir: &Path, number: u32) -> Result<(), anyhow::Error> {
+    if read(data_dir)?.is_some_and(|recorded| recorded.number >= number) {
         return Ok(());
     }
-    let text = format!("{FORMAT} coracle {}\n", env!("CARGO_PKG_VERSION"));
+    write(data_dir, number)
+}
+
+pub fn write(data_dir: &Path, number: u32) -> Result<(), anyhow::Error> {
+    let path = data_dir.join(FILE);
+    let text = format!("{number} coracle {}\n", env!("CARGO_PKG_VERSION"));
     mirror::write(&path, text.as_bytes()).with_context(|| path.display().to_string())
 }

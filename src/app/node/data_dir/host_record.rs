@@ -59,7 +59,7 @@ impl HostRecord {
     pub fn write(&self, data_dir: &Path) -> Result<(), anyhow::Error> {
         let path = data_dir.join(FILE);
         let text = serde_json::to_vec_pretty(&Versioned {
-            format: super::FORMAT,
+            format: super::format::FORMAT,
             record: self,
         })?;
         if std::fs::read(&path).is_ok_and(|present| present == text) {

@@ -1,7 +1,7 @@
 //! The data directory as a whole: its format, the repair of its small files, and its disk.
 
 pub mod disk;
-mod format;
+pub mod format;
 mod full_disk;
 pub mod host_record;
 pub(crate) mod late_duties;
@@ -16,8 +16,6 @@ mod service_unit;
 pub(crate) mod small_files;
 pub(crate) mod storage_health;
 
-pub use format::check as check_format;
-pub(crate) use format::{FORMAT, write as write_format};
 pub use full_disk::FullDiskStart;
 pub use presence::remove_mark;
 pub(crate) use presence::{check_never_used, leave_mark};

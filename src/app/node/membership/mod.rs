@@ -120,7 +120,7 @@ impl ClusterMembership {
     ) -> Result<ClusterMembership, anyhow::Error> {
         let data_dir = &config.data_dir;
         let lock = lock_directory(data_dir)?;
-        data_dir::write_format(data_dir)?;
+        data_dir::format::raise(data_dir, data_dir::format::PREVIOUS_FORMAT)?;
         Box::pin(generation::resume(data_dir, &config.store_profile)).await?;
         let has_token = config
             .join

@@ -36,6 +36,7 @@ impl Node {
         };
         let peers = Arc::new(MeshRaftTransport::new(membership));
         let dir = config.data_dir.join("store");
+        crate::migration::convert_databases(&config.data_dir).await?;
         let raft = Raft::open(&dir, &config.profile.store, me, peers).await?;
         raft.replace_voters_after(config.replace_voters_after);
         add_witnesses(&raft.status(), &membership.mesh);

@@ -3,6 +3,7 @@
 //! the installed file decides.
 
 use super::error::{UpgradeError, in_file};
+use crate::stamp::own_version;
 use coracle_binary::Version;
 use coracle_binary::file::digest;
 use coracle_host::if_found;
@@ -88,6 +89,12 @@ impl Record {
 
     pub fn is_in_progress(&self) -> bool {
         matches!(self.state, State::Asked | State::OnTrial) && !self.ready
+    }
+
+    /// Whether the new binary is older than this program.
+    pub fn is_downgrade(&self) -> bool {
+        let version = self.version.strip_prefix('v').unwrap_or(&self.version);
+        Version::parse(version).is_some_and(|version| version < own_version())
     }
 
     /// Whether the new binary has taken the place of the old one.

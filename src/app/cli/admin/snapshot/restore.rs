@@ -3,6 +3,7 @@
 use crate::admin::up::{node_args, node_name};
 use anyhow::Context;
 use coracle_kubectl::Outcome;
+use coracle_node::data_dir::format;
 use coracle_node::generation::{RestorePlan, RestorePurpose, save_store};
 use coracle_node::{Revocations, SnapshotAccess};
 use coracle_snapshots::{Amendments, Passphrase, SnapshotHeader};
@@ -132,7 +133,7 @@ pub async fn restore(
         authority: args.new_authority,
     };
     coracle_host::wait_until_unlocked(data_dir);
-    coracle_node::data_dir::check_format(data_dir)?;
+    format::check(data_dir)?;
     check_secrets_key(data_dir)?;
     let purpose = match (args.confirm, args.rehearsal) {
         (true, _) => Some(RestorePurpose::Replacement),
@@ -162,6 +163,7 @@ pub async fn restore(
     .map_err(|error| plan.explain(error.into()))?;
     // Until the commit, the node's next start would repeat this. A store that cannot be read may be the reason for the restore.
     let _lock = coracle_host::lock_directory(data_dir).context(IN_PLACE)?;
+    format::raise(data_dir, format::FORMAT).context(IN_PLACE)?;
     let undo = match &restored.aside {
         Some(aside) => save_store(data_dir, aside, &profile.store).await,
         None => Ok(None),

@@ -9,8 +9,11 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+/// Makes a data directory readable for an older binary. It is a parameter so that the program for witnesses needs no sled.
+type PrepareDowngrade = fn(&Path) -> Result<(), anyhow::Error>;
+
 /// Runs the guard: tests the new binary, installs it if it was Ready, and becomes a node again.
-pub fn run(arguments: &[OsString]) -> ExitCode {
+pub fn run(arguments: &[OsString], prepare_downgrade: PrepareDowngrade) -> ExitCode {
     log_to_stderr("info");
     let Some((data_dir, node)) = arguments.split_first() else {
         eprintln!("this verb is internal; to upgrade a node, use `coracle upgrade --binary PATH`");
@@ -32,6 +35,10 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         .and_then(|runtime| {
             let trial = async {
                 let mut signals = StopSignals::new()?;
+                if record.is_downgrade() {
+                    let data_dir = data_dir.to_owned();
+                    tokio::task::spawn_blocking(move || prepare_downgrade(&data_dir)).await??;
+                }
                 run_trial(data_dir, &record, node, signals.wait()).await
             };
             // The service manager's watchdog waits for this process; the board's watchdog is served by the new node.
