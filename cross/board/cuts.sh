@@ -29,16 +29,20 @@ else
   seq 1 "$acked" > /tmp/acknowledged
   lost=$(grep -vxF -f /tmp/found /tmp/acknowledged | tr '\n' ' ')
   [ -z "$lost" ] || failed "acknowledged and lost: $lost"
+  ! grep -q 'damage' /tmp/up.log || failed "the node had to repair itself: $(grep damage /tmp/up.log)"
   echo "kept all $acked"
 fi
 running() { coracle get pod steady | grep -qw Running; }
 until_true 120 running || failed "the pod does not run: $(coracle describe pod steady)"
 echo "the pod runs after $(cut -d. -f1 /proc/uptime) s"
 
-# The last write may be stored although its answer was lost, so `already exists` is accepted.
+# The last write may be stored although its answer was lost, so `already exists` is accepted. The objects are large enough for
+# files of their own, and the label replaces such a file.
+seq 5000 > /tmp/filler
 while :; do
   acked=$((acked + 1))
-  coracle create configmap "cut-$acked" --from-literal="number=$acked" > /tmp/said 2>&1 ||
+  coracle create configmap "cut-$acked" --from-file=/tmp/filler > /tmp/said 2>&1 ||
     grep -q 'already exists' /tmp/said || failed "cut-$acked: $(cat /tmp/said)"
+  coracle label --overwrite configmap "cut-$((acked / 2 + 1))" "last=$acked" > /tmp/said 2>&1 || failed "$(cat /tmp/said)"
   echo "acknowledged $acked"
 done
