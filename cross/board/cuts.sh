@@ -4,7 +4,8 @@
 if [ "$1" = none ]; then
   # What somebody puts on the card of a board without a registry: an image's archive, and a manifest.
   mkdir -p /etc/coracle/images /etc/coracle/manifests
-  busybox_archive /bin/busybox arm64 site.example/steady:1 /etc/coracle/images/steady.tar
+  case $(uname -m) in aarch64) architecture=arm64 ;; x86_64) architecture=amd64 ;; *) architecture=arm ;; esac
+  busybox_archive /bin/busybox "$architecture" site.example/steady:1 /etc/coracle/images/steady.tar
   cat > /etc/coracle/manifests/steady.yaml <<'POD'
 apiVersion: v1
 kind: Pod
