@@ -67,6 +67,7 @@ echo "ok: the site upgraded itself, followed the key change, and applied the rel
 restart_server() {
   kill "${nodes[1]}"
   wait "${nodes[1]}" || true
+  "$work/coracle1" upgrade --downgrade-data --data-dir "$work/1/data" > /dev/null
   coracle=$1 start_node 1 "${follow[@]}"
 }
 # A copy, because the site may replace its binary.

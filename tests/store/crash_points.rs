@@ -9,6 +9,7 @@ use crate::semantics::{commit, profile, put, runtime};
 use bytes::Bytes;
 use coracle_profile::StoreProfile;
 use coracle_raft::{LocalMember, Member, MessageHandler, NodeId, PeerError, PeerTransport, Raft};
+use coracle_store::digest_engine::Trust;
 use coracle_store::migration::convert;
 use coracle_store::{Expect, Key, Layout, ListOptions};
 use futures::future::BoxFuture;
@@ -253,7 +254,7 @@ impl Cluster {
 fn convert_leader(layout: Layout) {
     let database = coracle_raft::database_directory(Path::new(&LEADER.to_string()));
     let database = std::path::absolute(database).unwrap();
-    convert(&database, layout).unwrap();
+    convert(&database, layout, Trust::Never).unwrap();
     assert_eq!(Layout::of(&database).unwrap(), Some(layout));
 }
 

@@ -65,7 +65,7 @@ pub use log::disk_stall::FLUSH_TIME_MAX;
 pub use membership::control::MembershipControl;
 pub use membership::member::{LocalMember, Member};
 pub use membership::voter_selection::REPLACE_AFTER;
-pub use migration::{database_directory, mark_for_migration};
+pub use migration::{database_directory, is_marked_for_migration, mark_for_migration};
 pub use offline::{
     RecoveryResult, abandon, build, export_state, is_retired, lock_store, read_stopped, recover,
 };

@@ -16,3 +16,7 @@ pub fn mark_for_migration(dir: &Path) -> std::io::Result<()> {
 pub fn database_directory(dir: &Path) -> PathBuf {
     dir.join(ENGINE)
 }
+
+pub fn is_marked_for_migration(dir: &Path) -> std::io::Result<bool> {
+    MIGRATE.is_set(&StdDisk, dir)
+}

@@ -280,11 +280,15 @@ impl Engine for Database {
         self.pages.has_space(extra_bytes)
     }
 
+    fn value_file_bytes(&self) -> u64 {
+        self.file_bytes.load(Ordering::Relaxed)
+    }
+
     fn write_error(&self) -> Option<EngineError> {
         self.pages.write_error()
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {
-        Ok(self.pages.size_on_disk()? + self.file_bytes.load(Ordering::Relaxed))
+        Ok(self.pages.size_on_disk()? + self.value_file_bytes())
     }
 }

@@ -95,8 +95,7 @@ proptest! {
                 Step::Rewrite => engine.shrink().unwrap(),
                 Step::Convert(wanted) => {
                     drop(engine);
-                    drop(DigestEngine::open(&StdDisk, &dir, CACHE_BYTES, Trust::Always).unwrap());
-                    convert(&dir, wanted).unwrap();
+                    convert(&dir, wanted, Trust::Always).unwrap();
                     (engine, layout) = (SledEngine::open(&dir, CACHE_BYTES).unwrap(), wanted);
                 }
             }
@@ -193,7 +192,7 @@ fn a_damaged_database_is_not_converted() {
     wait_until_unlocked(&dir).unwrap();
     fs::write(dir.join("values/0"), large(2)).unwrap();
 
-    let error = convert(&dir, Layout::Pages).unwrap_err();
+    let error = convert(&dir, Layout::Pages, Trust::Never).unwrap_err();
     assert!(matches!(error, ConversionError::Unreadable(_)), "{error}");
     assert_eq!(Layout::of(&dir).unwrap(), Some(Layout::ValueFiles));
 }
@@ -222,4 +221,17 @@ fn deleting_large_objects_takes_no_space_and_frees_theirs() {
     applier.flush().unwrap();
     assert!(engine.size_on_disk().unwrap() < 1 << 20);
     assert!(value_files(dir.path()).is_empty());
+}
+
+#[test]
+fn deleting_large_values_causes_no_rewrite() {
+    let parent = tempfile::tempdir().unwrap();
+    let engine = open(&parent.path().join("db")).unwrap();
+    set(&engine, 1, Some(vec![1; 9 << 20]));
+    set(&engine, 1, None);
+    engine.flush().unwrap();
+
+    // A rewrite would fail at this.
+    fs::create_dir_all(parent.path().join("db.old/in-the-way")).unwrap();
+    engine.shrink().unwrap();
 }

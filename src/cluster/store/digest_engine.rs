@@ -80,9 +80,9 @@ pub struct DigestEngine {
 #[derive(Debug)]
 struct State {
     digest: Digest,
-    /// The most bytes of rows since the files were last rewritten.
+    /// The most bytes of rows in pages since the files were last rewritten.
     peak_bytes: u64,
-    /// The size of the files after the last attempt to rewrite them.
+    /// The size of the pages' files after the last attempt to rewrite them.
     shrunk_file_bytes: u64,
     /// A verification under way: the next key, and the digest of the rows before it.
     verified: Option<(Vec<u8>, Digest)>,
@@ -91,6 +91,11 @@ struct State {
 /// The rows from a key on. No key begins with 0xff.
 pub(crate) fn all_rows<'a>(engine: &'a dyn Engine, from: &[u8]) -> Rows<'a> {
     engine.range(from, &[0xff])
+}
+
+/// Values with files of their own leave no unused space, so they count for no rewrite.
+fn without_value_files(engine: &dyn Engine, bytes: u64) -> u64 {
+    bytes.saturating_sub(engine.value_file_bytes())
 }
 
 fn stored_digest(engine: &dyn Engine) -> Result<Option<Digest>, EngineError> {
@@ -152,7 +157,7 @@ impl DigestEngine {
         }
         let state = State {
             digest,
-            peak_bytes: digest.bytes,
+            peak_bytes: without_value_files(&*inner, digest.bytes),
             shrunk_file_bytes: 0,
             verified: None,
         };
@@ -263,7 +268,9 @@ impl Engine for DigestEngine {
         }
         *state = State {
             digest,
-            peak_bytes: state.peak_bytes.max(digest.bytes),
+            peak_bytes: state
+                .peak_bytes
+                .max(without_value_files(&*self.inner, digest.bytes)),
             shrunk_file_bytes: state.shrunk_file_bytes,
             verified,
         };
@@ -297,8 +304,8 @@ impl Engine for DigestEngine {
     /// The files also grow while the rows do not: sled 0.34 forgets the file of a large page that it replaces as a whole.
     fn shrink(&self) -> Result<(), EngineError> {
         let mut state = self.state.lock();
-        let bytes = state.digest.bytes;
-        let file_bytes = self.inner.size_on_disk()?;
+        let bytes = without_value_files(&*self.inner, state.digest.bytes);
+        let file_bytes = without_value_files(&*self.inner, self.inner.size_on_disk()?);
         let growth = file_bytes.saturating_sub(state.shrunk_file_bytes);
         let peak_bytes = state.peak_bytes.max(growth / USUAL_OVERHEAD);
         if peak_bytes.saturating_sub(bytes) < bytes.max(SHRINK_BYTES_MIN) {
@@ -309,7 +316,7 @@ impl Engine for DigestEngine {
         state.peak_bytes = bytes;
         state.shrunk_file_bytes = file_bytes;
         self.inner.shrink().inspect_err(report_failed_rewrite)?;
-        state.shrunk_file_bytes = self.inner.size_on_disk()?;
+        state.shrunk_file_bytes = without_value_files(&*self.inner, self.inner.size_on_disk()?);
         Ok(())
     }
 

@@ -86,6 +86,11 @@ pub trait Engine: std::fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// The size of all values that are stored apart.
+    fn value_file_bytes(&self) -> u64 {
+        0
+    }
+
     /// The error after which the engine writes no more, even if no call has returned it yet. Never blocks.
     fn write_error(&self) -> Option<EngineError> {
         None

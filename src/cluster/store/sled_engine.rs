@@ -4,6 +4,7 @@ use super::StdDisk;
 use super::database::{self, Database, Layout};
 use super::disk::Disk;
 use super::engine::{Batch, Engine, EngineError, Rows};
+use super::migration::layout_if_new;
 use super::sled_database::wait_until_unlocked;
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -131,7 +132,7 @@ pub(super) fn finish_rewrite(dir: &Path) -> Result<(), EngineError> {
 
 fn open_database(dir: &Path, cache_bytes: u64) -> Result<Arc<Database>, EngineError> {
     finish_rewrite(dir)?;
-    Database::open(dir, cache_bytes, Layout::ValueFiles).map(Arc::new)
+    Database::open(dir, cache_bytes, layout_if_new(dir)?).map(Arc::new)
 }
 
 fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
@@ -179,6 +180,10 @@ impl Engine for SledEngine {
 
     fn has_own_file(&self, value_bytes: usize) -> bool {
         self.layout.has_own_file(value_bytes)
+    }
+
+    fn value_file_bytes(&self) -> u64 {
+        self.database().map_or(0, |open| open.value_file_bytes())
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {

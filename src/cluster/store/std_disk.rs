@@ -126,10 +126,10 @@ impl Disk for StdDisk {
     }
 }
 
-/// A flush needs a file for each large value and page, and sled does not recover if it gets none. Some file systems have no
-/// fixed number.
+/// A flush needs a file for each large value, at most 128 for a full buffer, and sled does not recover if it gets none for a
+/// large page. Some file systems have no fixed number.
 pub fn is_out_of_inodes(stat: &nix::sys::statvfs::Statvfs) -> bool {
-    stat.files() > 0 && stat.files_available() < 256
+    stat.files() > 0 && stat.files_available() < 128
 }
 
 pub(super) fn create(path: &Path) -> io::Result<File> {

@@ -28,7 +28,7 @@ mod tokens;
 pub mod transport;
 mod urgency;
 
-pub use migration::{database_directory, mark_for_migration};
+pub use migration::{database_directory, is_marked_for_migration, mark_for_migration};
 pub use rows::Lookup;
 
 use bytes::Bytes;

@@ -20,3 +20,7 @@ pub fn mark_for_migration(data_dir: &Path) -> std::io::Result<()> {
 pub fn database_directory(data_dir: &Path) -> PathBuf {
     directory(data_dir).join(DATABASE)
 }
+
+pub fn is_marked_for_migration(data_dir: &Path) -> std::io::Result<bool> {
+    directory(data_dir).join(MIGRATE).try_exists()
+}

@@ -45,6 +45,11 @@ pub fn check(data_dir: &Path) -> Result<(), anyhow::Error> {
     }
 }
 
+/// Whether the previous release would start on this directory.
+pub fn is_previous(data_dir: &Path) -> Result<bool, anyhow::Error> {
+    Ok(read(data_dir)?.is_some_and(|recorded| recorded.number == PREVIOUS_FORMAT))
+}
+
 /// Keeps versions away that do not read format `number`. Call it before data gets that format.
 pub fn raise(data_dir: &Path, number: u32) -> Result<(), anyhow::Error> {
     if read(data_dir)?.is_some_and(|recorded| recorded.number >= number) {

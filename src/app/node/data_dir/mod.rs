@@ -46,5 +46,6 @@ pub fn prepare(data_dir: &Path) -> Result<(), anyhow::Error> {
 /// The caller has locked the directory.
 pub(crate) fn check_and_migrate(data_dir: &Path) -> Result<(), anyhow::Error> {
     format::check(data_dir)?;
+    crate::migration::keep_previous_layout(data_dir)?;
     crate::migration::migrate(data_dir)
 }

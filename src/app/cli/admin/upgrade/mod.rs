@@ -10,6 +10,7 @@ pub use ready::{ReadyNotifier, report_failure};
 use super::host;
 use super::up::log_to_stderr;
 use coracle_kubectl::Outcome;
+use coracle_node::migration::prepare_downgrade;
 use coracle_upgrade::node::{self, PackageTrial, Request};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ pub struct UpgradeArgs {
 #[derive(Debug, clap::Args)]
 pub struct UpgradeVerbArgs {
     /// The new coracle binary; it is copied. With --cluster, repeat it for nodes with other processors.
-    #[arg(long, value_name = "PATH", required_unless_present = "cluster")]
+    #[arg(long, value_name = "PATH", required_unless_present_any = ["cluster", "downgrade_data"])]
     binary: Vec<PathBuf>,
     /// How long a node may take to become Ready before its old binary is restored: 10s to 1h.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = parse_timeout, requires = "binary")]
@@ -38,6 +39,9 @@ pub struct UpgradeVerbArgs {
     /// Upgrade all nodes of the cluster, one after the other. Without --binary: show how far that got.
     #[arg(long)]
     cluster: bool,
+    /// Convert the data of this stopped node for the previous release, so that you can start that by hand.
+    #[arg(long, conflicts_with_all = ["binary", "cluster"])]
+    downgrade_data: bool,
 }
 
 /// Set by the packages' scripts. It is no flag, because after a rollback they may call an older binary.
@@ -57,6 +61,9 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 pub async fn run_verb(args: UpgradeVerbArgs, data_dir: PathBuf) -> Outcome {
     let timeout = args.timeout;
+    if args.downgrade_data {
+        return downgrade_data(data_dir).await;
+    }
     if args.cluster {
         return cluster::run(args.binary, timeout, data_dir).await;
     }
@@ -80,6 +87,21 @@ pub async fn run_verb(args: UpgradeVerbArgs, data_dir: PathBuf) -> Outcome {
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+async fn downgrade_data(data_dir: PathBuf) -> Outcome {
+    host::require_root("upgrade")?;
+    anyhow::ensure!(
+        coracle_node::name_of(&data_dir).is_some(),
+        "{} is not a node's data directory; set it with --data-dir",
+        data_dir.display()
+    );
+
+    tokio::task::spawn_blocking(move || prepare_downgrade(&data_dir)).await??;
+    println!(
+        "The previous release can read the data now. A start of this version converts it again."
+    );
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Upgrades the witness on this host.
