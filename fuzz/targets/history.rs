@@ -11,6 +11,6 @@ pub fn run(bytes: &[u8]) {
     let Ok(query) = Query::parse(&text).or_else(|_| Query::parse("")) else {
         panic!("the empty query is refused");
     };
-    let report = exercise_decoders(bytes, &query.at(NOW, i64::MIN));
+    let report = exercise_decoders(bytes, &query.at(NOW));
     assert!(report.events.is_sorted_by_key(|event| event.time));
 }

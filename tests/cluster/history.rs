@@ -154,6 +154,8 @@ fn users_see_what_their_rights_cover(server: &TestNode, agent: &str) {
     run(server, "--as=viewer history shop")
         .must()
         .must_say(LAST_WORDS);
+    let own = history(server, "--as=viewer shop");
+    assert_eq!(own["workloads"][0]["name"], "web", "{own}");
     let without_logs = history(server, "--as=lister shop");
     assert_eq!(events_of(&without_logs, "exit")[0]["lastLines"], json!([]));
     assert_eq!(

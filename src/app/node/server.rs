@@ -169,7 +169,7 @@ impl Node {
         let remote_agents = RemoteAgents::new(coracle_network::reachability::is_on_lan);
         let health = Health::new(masters.clone(), remote_agents);
         let history = self.start_history(&config).await?;
-        self.record_problems(&history, &raft, &health);
+        self.record_problems(&history, &api, &raft, &health);
         let overview = Arc::new(Overview::new(masters.clone()));
         let operations = coracle_executor::Clients {
             own: client(coracle_executor::USER, &["system:masters"]),

@@ -2,31 +2,31 @@
 
 use crate::Workload;
 use crate::event::{Event, What};
-use crate::query::Selection;
+use crate::query::{NodeQuery, Selection};
 use crate::report::{Report, Withheld};
 
-/// How far a right reaches into the past of the selected namespace, or of all.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Which records a right covers.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reach {
     Nothing,
-    /// The right is only for this namespace. An earlier one of the same name may have been somebody else's.
-    Since(i64),
+    /// Only those of the namespace with this UID. Another one of the same name may have been somebody else's, and so may a
+    /// record without a UID.
+    Namespace(String),
     Everything,
 }
 
 impl Reach {
-    /// The earliest Unix time that it covers.
-    pub fn start(self) -> i64 {
+    fn covers(&self, event: &Event) -> bool {
         match self {
-            Reach::Nothing => i64::MAX,
-            Reach::Since(start) => start,
-            Reach::Everything => i64::MIN,
+            Reach::Nothing => false,
+            Reach::Namespace(uid) => event.namespace_uid() == Some(uid),
+            Reach::Everything => true,
         }
     }
 }
 
 /// A user's rights for one query.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Access {
     /// To list pods.
     pub workloads: Reach,
@@ -39,8 +39,16 @@ pub struct Access {
 }
 
 impl Access {
+    /// Only a node can tell apart the usage of namespaces with the same name, so it must get this query.
+    pub fn narrow(&self, mut query: NodeQuery) -> NodeQuery {
+        if let Reach::Namespace(uid) = &self.workloads {
+            query.namespace_uid = Some(uid.clone());
+        }
+        query
+    }
+
     /// It trusts no node to have kept to the selection.
-    pub fn restrict(self, selection: &Selection, report: &mut Report) {
+    pub fn restrict(&self, selection: &Selection, report: &mut Report) {
         let is_readable = |workload: &Workload| {
             self.workloads != Reach::Nothing
                 && (selection.has(workload) || *workload == Workload::others())
@@ -56,7 +64,7 @@ impl Access {
         }
 
         let is_own = |event: &Event| {
-            event.time.as_second() >= self.workloads.start()
+            self.workloads.covers(event)
                 && (event.object()).is_some_and(|object| selection.has(object))
         };
         report.events.retain(|event| match event.what {
@@ -66,7 +74,7 @@ impl Access {
             _ => self.nodes,
         });
         for event in &mut report.events {
-            if event.time.as_second() < self.logs.start() {
+            if !self.logs.covers(event) {
                 event.remove_last_lines();
             }
             if let Some(problem) = event.problem_mut().filter(|_| !self.status) {
@@ -92,7 +100,7 @@ impl Access {
 mod tests {
     use super::*;
     use crate::query::Query;
-    use crate::recorder::tests::{Lab, START, exit, problem};
+    use crate::recorder::tests::{Lab, UID, exit, problem};
 
     const ADMIN: Access = Access {
         workloads: Reach::Everything,
@@ -100,15 +108,18 @@ mod tests {
         nodes: true,
         status: true,
     };
-    const TENANT: Access = Access {
-        workloads: Reach::Since(START),
-        logs: Reach::Since(START),
-        nodes: false,
-        status: false,
-    };
+
+    fn tenant(uid: &str) -> Access {
+        Access {
+            workloads: Reach::Namespace(uid.to_owned()),
+            logs: Reach::Namespace(uid.to_owned()),
+            nodes: false,
+            status: false,
+        }
+    }
 
     /// Which of the words are anywhere in the answer. The report is that of the whole cluster, as from a node that lies.
-    fn seen(access: Access, query: &str) -> Vec<&'static str> {
+    fn seen(access: &Access, query: &str) -> Vec<&'static str> {
         let mut lab = Lab::new();
         let [web, vault] = [("shop", "web"), ("bank", "vault")]
             .map(|(namespace, name)| Workload::new("Deployment", namespace, name));
@@ -139,9 +150,8 @@ mod tests {
             status: false,
             ..without_logs(ADMIN)
         };
-        let later = Reach::Since(START + 3600);
         let successor = Access {
-            logs: later,
+            logs: Reach::Namespace("other".to_owned()),
             ..ADMIN
         };
 
@@ -162,33 +172,64 @@ mod tests {
                 "\"web\" WebCode vault title-of diskCapacity begins",
             ),
             (of_nodes, "", "diskCapacity begins"),
-            (TENANT, "namespace=shop", "\"web\" line-of-web WebCode"),
-            (without_logs(TENANT), "namespace=shop", "\"web\" WebCode"),
-            (TENANT, "namespace=empty", ""),
+            (tenant(UID), "namespace=shop", "\"web\" line-of-web WebCode"),
+            (
+                without_logs(tenant(UID)),
+                "namespace=shop",
+                "\"web\" WebCode",
+            ),
+            (tenant(UID), "namespace=empty", ""),
+            (tenant("other"), "namespace=shop", "\"web\""),
         ] {
             assert_eq!(
-                seen(access, query).join(" "),
+                seen(&access, query).join(" "),
                 expected,
                 "{access:?} {query}"
             );
         }
     }
 
+    /// Each namespace runs `web` for another number of hours. The times tell nothing, as after a restore or a wrong clock.
     #[test]
-    fn a_new_namespace_has_none_of_the_past_of_its_name() {
+    fn namespaces_of_one_name_share_no_record() {
         let mut lab = Lab::new();
-        let [old, new] = ["old", "new"].map(|name| Workload::new("Deployment", "shop", name));
-        lab.run_minutes(5, std::slice::from_ref(&old));
-        lab.add(exit(&old, "a password"));
-        lab.run_minutes(2, &[]);
-        let created = lab.now;
-        lab.run_minutes(5, &[new]);
+        let web = Workload::new("Deployment", "shop", "web");
+        for (uid, hours) in [(Some("first"), 40), (None, 2), (Some("second"), 37)] {
+            lab.namespace_uid = uid.map(str::to_owned);
+            lab.run_hours(hours, std::slice::from_ref(&web));
 
-        let query = Query::parse("namespace=shop").unwrap().at(lab.now, created);
-        let json = serde_json::to_string(&lab.recorder.read(query)).unwrap();
-        assert!(
-            json.contains("\"new\"") && !json.contains("\"old\""),
-            "{json}"
-        );
+            let mut what = exit(&web, uid.unwrap_or("unknown"));
+            if let What::Exit(exit) = &mut what {
+                exit.namespace_uid.clone_from(&lab.namespace_uid);
+            }
+            lab.add(what);
+            let mut found = problem("Code", &web);
+            found.namespace_uid.clone_from(&lab.namespace_uid);
+            lab.recorder
+                .set_problems(lab.time(), vec![found], &|_| true);
+        }
+        lab.recorder.close();
+        lab.boot();
+
+        for (access, expected) in [
+            (tenant("first"), (40, "first", 1)),
+            (tenant("second"), (37, "second", 1)),
+            (tenant("third"), (0, "", 0)),
+            (ADMIN, (79, "first unknown second", 3)),
+        ] {
+            let query = Query::parse("namespace=shop&period=604800").unwrap();
+            let mut report = lab.recorder.read(access.narrow(query.at(lab.now)));
+            access.restrict(&query.selection, &mut report);
+
+            let totals = report
+                .workloads
+                .iter()
+                .map(|it| it.series.total.milliseconds);
+            let exits = report.events.iter().filter_map(Event::exit);
+            let lines = Vec::from_iter(exits.map(|exit| exit.last_lines.concat())).join(" ");
+            let problems = report.events.iter().filter_map(Event::problem).count();
+            let hours = totals.sum::<u64>() / 3_600_000;
+            assert_eq!((hours, lines.as_str(), problems), expected, "{access:?}");
+        }
     }
 }

@@ -92,9 +92,12 @@ pub enum ReleaseStage {
 #[serde(rename_all = "camelCase")]
 pub struct Exit {
     pub workload: Workload,
+    /// See [`Event::namespace_uid`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace_uid: Option<String>,
     pub pod: String,
     pub container: String,
-    /// Tells runs apart, also those of pods with the same name.
+    /// Tells runs apart, also those of pods with the same name. It begins with the pod's UID and a slash.
     pub run: String,
     pub reason: ExitReason,
     pub exit_code: i32,
@@ -146,6 +149,9 @@ pub struct Problem {
     pub code: String,
     /// Of any kind.
     pub object: Option<Workload>,
+    /// See [`Event::namespace_uid`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace_uid: Option<String>,
     pub subject: String,
     pub title: String,
     /// At some time somebody had to act.
@@ -168,8 +174,14 @@ pub enum ProblemState {
 }
 
 impl Problem {
-    pub(crate) fn key(&self) -> (&str, Option<&Workload>, &str) {
-        (&self.code, self.object.as_ref(), &self.subject)
+    pub(crate) fn key(&self) -> (&str, Option<&Workload>, Option<&str>, &str) {
+        let namespace_uid = self.namespace_uid.as_deref();
+        (
+            &self.code,
+            self.object.as_ref(),
+            namespace_uid,
+            &self.subject,
+        )
     }
 
     /// Takes in `later`, which began at `began`, if that is the same problem going on. Returns whether it has.
@@ -232,6 +244,16 @@ impl Event {
         match &self.what {
             What::Exit(exit) => Some(&exit.workload),
             What::Problem(problem) => problem.object.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// The UID of its object's namespace, because an earlier namespace of the same name may have been somebody else's.
+    /// `None`: it is unknown, or there is no such namespace.
+    pub fn namespace_uid(&self) -> Option<&str> {
+        match &self.what {
+            What::Exit(exit) => exit.namespace_uid.as_deref(),
+            What::Problem(problem) => problem.namespace_uid.as_deref(),
             _ => None,
         }
     }

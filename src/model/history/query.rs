@@ -135,8 +135,8 @@ impl Query {
             .collect()
     }
 
-    /// Fixes the slots, so that all nodes use the same. Nothing before `not_before` is wanted.
-    pub fn at(&self, now: i64, not_before: i64) -> NodeQuery {
+    /// Fixes the slots, so that all nodes use the same.
+    pub fn at(&self, now: i64) -> NodeQuery {
         let Selection {
             node,
             namespace,
@@ -160,8 +160,9 @@ impl Query {
             since: begin - begin.rem_euclid(step),
             until: now,
             step,
-            events_since: begin.max(not_before),
-            usage_since: (points > 0).then_some(not_before),
+            events_since: begin,
+            has_usage: points > 0,
+            namespace_uid: None,
         }
     }
 }
@@ -176,15 +177,19 @@ pub struct NodeQuery {
     pub until: i64,
     pub step: i64,
     pub events_since: i64,
-    /// Earlier usage is left out of its slot. `None`: all usage is.
-    pub usage_since: Option<i64>,
+    pub has_usage: bool,
+    /// Leaves out the workloads and objects that are not known to be in the namespace with this UID.
+    pub namespace_uid: Option<String>,
 }
 
 impl NodeQuery {
+    pub(crate) fn has_namespace_uid(&self, recorded: Option<&str>) -> bool {
+        self.namespace_uid.is_none() || self.namespace_uid.as_deref() == recorded
+    }
+
     /// Whether usage between these times may be wanted.
     pub(crate) fn overlaps(&self, first: i64, last: i64) -> bool {
-        self.usage_since
-            .is_some_and(|since| last >= since.max(self.since) && first <= self.until)
+        self.has_usage && last >= self.since && first <= self.until
     }
 
     /// The start of the slot for usage that begins at `start`.
@@ -212,7 +217,7 @@ mod tests {
             ("period=99999999&points=9999&node=pi", HOUR),
             ("period=99999999&points=1", DAY),
         ] {
-            assert_eq!(Query::parse(text).unwrap().at(0, 0).step, step, "{text}");
+            assert_eq!(Query::parse(text).unwrap().at(0).step, step, "{text}");
         }
     }
 
@@ -239,7 +244,7 @@ mod tests {
                 let again = again.extend_pairs(query.parameters()).finish();
                 prop_assert_eq!(Query::parse(&again), Ok(query.clone()));
 
-                let slots = query.at(1_800_000_000, 0);
+                let slots = query.at(1_800_000_000);
                 prop_assert!((slots.until - slots.since) / slots.step <= SINGLE_POINTS_MAX);
             }
         }

@@ -1,5 +1,6 @@
 //! What a workload or a board has used in a span of time.
 
+use crate::Workload;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::num::NonZeroU32;
@@ -160,6 +161,15 @@ impl Add for Board {
         own.low_voltage |= other.low_voltage;
         own.throttled |= other.throttled;
     }
+}
+
+/// What a pod has used since its last sample.
+#[derive(Debug, Clone)]
+pub struct Sample {
+    pub workload: Workload,
+    /// See [`crate::event::Event::namespace_uid`].
+    pub namespace_uid: Option<String>,
+    pub usage: Usage,
 }
 
 #[cfg(test)]

@@ -43,9 +43,13 @@ pub trait Source: Send + Sync {
 
     fn write_metrics(&self, _page: &mut TextEncoder) {}
 
-    /// Sees each status that this server has collected.
-    fn observe(&self, _status: &ClusterStatus) {}
+    /// Is called before each check of this server. The result gets that check's status.
+    fn observer(&self) -> Option<Observer<'_>> {
+        None
+    }
 }
+
+pub type Observer<'a> = Box<dyn FnOnce(&ClusterStatus) + Send + 'a>;
 
 pub struct Health {
     client: Client,
@@ -127,13 +131,14 @@ impl Health {
             self.newest.lock().began = Some(Instant::now());
         }
 
+        let sources = if checks.is_itemized {
+            Vec::new()
+        } else {
+            self.sources.lock().clone()
+        };
+        let observers = Vec::from_iter(sources.iter().filter_map(|source| source.observer()));
         let collecting = async {
             let _permit = self.permits.acquire().await;
-            let sources = if checks.is_itemized {
-                Vec::new()
-            } else {
-                self.sources.lock().clone()
-            };
             let added = join_all(sources.iter().map(|source| source.problems())).await;
             let added = added.into_iter().flatten().collect();
             Box::pin(collect(&self.client, checks, &self.remote, added)).await
@@ -149,10 +154,9 @@ impl Health {
         if checks.is_itemized {
             return status;
         }
-        let sources = self.sources.lock().clone();
         status.hub = sources.iter().find_map(|source| source.hub_link());
-        for source in sources {
-            source.observe(&status);
+        for observe in observers {
+            observe(&status);
         }
 
         let mut newest = self.newest.lock();

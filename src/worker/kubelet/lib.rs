@@ -264,7 +264,11 @@ impl Kubelet {
             config.node_name.clone(),
             dirs.clone(),
         ));
-        let history = resources::history::Sampler::new(parts.history, parts.runtime.clone());
+        let history = resources::history::Sampler::new(
+            parts.history,
+            parts.client.clone(),
+            parts.runtime.clone(),
+        );
         let ctx = Arc::new(Context {
             history: Arc::new(history),
             is_metered: parts.heartbeat.interval.is_some(),

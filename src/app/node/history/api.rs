@@ -11,7 +11,6 @@ use coracle_executor::Rights;
 use coracle_history::access::{Access, Reach};
 use coracle_history::query::{Query, Selection};
 use coracle_object::json_fields::text;
-use coracle_object::time::unix_seconds;
 use coracle_orders::plan::Right;
 use http::{Method, Request, Response};
 use std::sync::Arc;
@@ -49,16 +48,12 @@ impl HistoryApi {
 
         let failed = |error: ClientError| api_error(error.into());
         let access = self.access(user, &query.selection).await.map_err(failed)?;
-        require(user, &query.selection, access)?;
+        require(user, &query.selection, &access)?;
 
         let _permit = (timeout(PERMIT_TIMEOUT, self.permits.acquire()).await).map_err(|_| {
             ApiError::too_many_requests("others are reading the history; try again later")
         })?;
-        let not_before = match access.workloads {
-            Reach::Since(created) => created,
-            Reach::Nothing | Reach::Everything => i64::MIN,
-        };
-        let slots = query.at(coracle_object::clock::now().as_second(), not_before);
+        let slots = access.narrow(query.at(coracle_object::clock::now().as_second()));
         let Some(mut report) = ask_nodes(&self.client, slots).await.map_err(failed)? else {
             let node = query.selection.node.unwrap_or_default();
             return Err(ApiError::bad_request(format!("there is no node {node}")));
@@ -104,13 +99,12 @@ impl HistoryApi {
 
         let path = object_path("", "v1", "namespaces", None, Some(namespace), None);
         let object = fetch(&self.client, &path, &[]).await?;
-        let created = unix_seconds(text(&object, "/metadata/creationTimestamp"));
-        Ok(created.map_or(Reach::Nothing, Reach::Since))
+        Ok(Reach::Namespace(text(&object, "/metadata/uid").to_owned()))
     }
 }
 
 /// Refuses a query of which the user may see nothing.
-fn require(user: &User, selection: &Selection, access: Access) -> ApiResult<()> {
+fn require(user: &User, selection: &Selection, access: &Access) -> ApiResult<()> {
     let has_workloads = access.workloads != Reach::Nothing;
     let lacking = match (&selection.node, &selection.namespace) {
         (Some(_), _) if !access.nodes => Right::new("get", "nodes", ""),

@@ -222,6 +222,27 @@ impl Api {
         Cow::Owned(self.inner.kinds.iter().cloned().chain(custom).collect())
     }
 
+    /// Whether this server's store has such an object in the namespace. `kind` is a name such as `Pod`, of any group.
+    pub fn has_object(
+        &self,
+        kind: &str,
+        namespace: &str,
+        name: &str,
+    ) -> crate::status::ApiResult<bool> {
+        let kinds = self.inner.kinds.iter().chain(self.inner.custom_kinds.all());
+        for found in kinds.filter(|known| known.namespaced && known.kind == kind) {
+            if self
+                .inner
+                .store
+                .get(&key(found, Some(namespace), name))?
+                .is_some()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// The kind for a path's group, version and resource.
     fn find_kind(&self, group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
         discovery::find(self.inner.kinds, group, version, plural)

@@ -6,7 +6,7 @@
 use coracle_history::event::{Exit, ExitReason, Problem, ProblemState, What, last_lines};
 use coracle_history::query::{DAY, HOUR, Query};
 use coracle_history::recorder::{Recorder, Settings};
-use coracle_history::usage::{Board, Kib, SAMPLE_SECONDS, Usage};
+use coracle_history::usage::{Board, Kib, SAMPLE_SECONDS, Sample, Usage};
 use coracle_history::{Workload, timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -41,6 +41,23 @@ fn usage(random: &mut StdRng, size_mib: u32) -> Usage {
     }
 }
 
+/// As if each workload had a namespace of its own, and all Jobs another.
+fn namespace_uid(workload: &Workload) -> String {
+    let name = workload.name.strip_prefix("service-");
+    let seed = name
+        .and_then(|number| number.parse().ok())
+        .unwrap_or(u64::MAX);
+    format!("{:036x}", StdRng::seed_from_u64(seed).random::<u128>())
+}
+
+fn sample(workload: Workload, usage: Usage) -> Sample {
+    Sample {
+        namespace_uid: Some(namespace_uid(&workload)),
+        workload,
+        usage,
+    }
+}
+
 fn failure(random: &mut StdRng, workload: Workload) -> What {
     let line = |_| {
         let id: u128 = random.random();
@@ -49,6 +66,7 @@ fn failure(random: &mut StdRng, workload: Workload) -> What {
     let log: String = (0..20).map(line).collect();
     What::Exit(Box::new(Exit {
         pod: format!("{}-5f6d8c7b9d-x2x7q", workload.name),
+        namespace_uid: Some(namespace_uid(&workload)),
         workload,
         container: "app".to_owned(),
         run: format!("{:032x}", random.random::<u128>()),
@@ -64,6 +82,7 @@ fn problem(workload: &Workload) -> Problem {
     Problem {
         code: "PodsNotReady".to_owned(),
         object: Some(workload.clone()),
+        namespace_uid: Some(namespace_uid(workload)),
         subject: String::new(),
         title: format!(
             "Container app of {workload} keeps exiting; its last run exited with code 1."
@@ -124,7 +143,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let now = timestamp(start + second);
         let sizes = (1..).map(|number| number * 8);
         let mut pods: Vec<_> = (names.iter().cloned().zip(sizes))
-            .map(|(name, size)| (name, usage(&mut random, size)))
+            .map(|(name, size)| sample(name, usage(&mut random, size)))
             .collect();
 
         // One workload crashes all the time, and another one each hour.
@@ -145,7 +164,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             if job % 10 == 0 {
                 recorder.add_event(now, failure(&mut random, name.clone()));
             }
-            pods.push((name, usage(&mut random, 16)));
+            pods.push(sample(name, usage(&mut random, 16)));
         }
 
         let board = Board {
@@ -184,7 +203,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "period=2678400&namespace=applications",
     ] {
         let began = Instant::now();
-        let json = serde_json::to_vec(&recorder.read(Query::parse(text)?.at(end, i64::MIN)))?;
+        let json = serde_json::to_vec(&recorder.read(Query::parse(text)?.at(end)))?;
         println!(
             "  reading {text}: {:.1?}, {} kB",
             began.elapsed(),

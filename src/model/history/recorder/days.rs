@@ -38,11 +38,11 @@ pub(super) struct DayFile {
 
 impl Content for DayFile {
     fn encode(&self) -> io::Result<Vec<u8>> {
-        postcard::to_vec(self).map_err(io::Error::other)
+        self.table.encode(self)
     }
 
     fn decode(bytes: &[u8]) -> Option<DayFile> {
-        postcard::from_bytes(bytes).ok()
+        Table::decode(bytes, |file: &mut DayFile| &mut file.table)
     }
 }
 

@@ -103,6 +103,24 @@ impl Journal {
         true
     }
 
+    /// Completes the exits of a pod. Returns whether it has changed any.
+    pub fn set_namespace_uid(&mut self, pod_uid: &str, namespace_uid: &str) -> bool {
+        let mut has_changed = false;
+        for entry in &mut self.entries {
+            if let What::Exit(exit) = &mut entry.event.what
+                && exit.namespace_uid.is_none()
+                && exit
+                    .run
+                    .split_once('/')
+                    .is_some_and(|(uid, _)| uid == pod_uid)
+            {
+                exit.namespace_uid = Some(namespace_uid.to_owned());
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
     /// Removes one event of a full group: the oldest that `coracle status` does not need, or else the oldest.
     fn make_room(&mut self, max: usize, now: Timestamp, is_member: impl Fn(&Event) -> bool) {
         let members: Vec<(usize, &Event)> = (self.events().enumerate())

@@ -22,7 +22,7 @@ pub(crate) use table::resolution;
 use crate::event::{Event, ExitReason, Problem, What};
 use crate::query::NodeQuery;
 use crate::report::{Report, ReportBuilder};
-use crate::usage::{Board, Usage};
+use crate::usage::{Board, Sample};
 use crate::{Workload, timestamp};
 use coracle_object::clock;
 use days::{Day, DayFile, Days};
@@ -72,11 +72,11 @@ struct Recent {
 
 impl Content for Recent {
     fn encode(&self) -> io::Result<Vec<u8>> {
-        postcard::to_vec(self).map_err(io::Error::other)
+        self.table.encode(self)
     }
 
     fn decode(bytes: &[u8]) -> Option<Recent> {
-        postcard::from_bytes(bytes).ok()
+        Table::decode(bytes, |recent: &mut Recent| &mut recent.table)
     }
 }
 
@@ -154,7 +154,7 @@ struct Shared {
 
 impl Recorder {
     /// Adds a sample of the board, of workloads, or of both.
-    pub fn add_usage(&self, now: Timestamp, board: Option<&Board>, pods: &[(Workload, Usage)]) {
+    pub fn add_usage(&self, now: Timestamp, board: Option<&Board>, pods: &[Sample]) {
         let mut state = self.0.state.lock();
         state.is_worth_saving = true;
         if state.recent.table.add(now.as_second(), board, pods) {
@@ -165,6 +165,15 @@ impl Recorder {
     pub fn add_event(&self, time: Timestamp, what: What) {
         self.0.state.lock().add(Event::new(time, what));
         self.0.changed.notify_one();
+    }
+
+    /// Completes the exits that a pod had before the node knew its namespace's UID.
+    pub fn set_namespace_uid(&self, pod_uid: &str, namespace_uid: &str) {
+        let mut state = self.0.state.lock();
+        if state.journal.set_namespace_uid(pod_uid, namespace_uid) {
+            state.journal_changed(Urgency::None);
+            self.0.changed.notify_one();
+        }
     }
 
     /// Takes the problems that a check has found, and sets their times.
@@ -237,6 +246,7 @@ impl Recorder {
             if end.as_second() >= query.events_since
                 && event.time.as_second() <= until
                 && query.selection.has_event(event, node, has_workloads)
+                && (event.object().is_none() || query.has_namespace_uid(event.namespace_uid()))
             {
                 report.add_event(node, event.clone());
             }

@@ -255,7 +255,7 @@ impl Recorder {
                 &recent.days,
                 &recent.schedule,
             );
-            Packed::of_bytes(&postcard::to_vec(&fields).map_err(io::Error::other)?)
+            Packed::of_bytes(&recent.table.encode(&fields)?)
         };
         drop(state);
         write(USAGE_FILE, packed)

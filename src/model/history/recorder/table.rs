@@ -5,10 +5,12 @@
 use crate::Workload;
 use crate::query::{DAY, HOUR};
 use crate::report::ReportBuilder;
-use crate::usage::{Add, Board, BoardState, Usage};
+use crate::usage::{Add, Board, BoardState, Sample, Usage};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 
 pub(super) const MINUTE: i64 = 60;
 const QUARTER: i64 = 15 * MINUTE;
@@ -78,19 +80,33 @@ pub(super) struct Table {
     minutes: VecDeque<Row>,
     quarters: VecDeque<Row>,
     hours: VecDeque<Row>,
+    /// Of the names whose namespace is known. See [`Table::encode`].
+    #[serde(skip)]
+    namespace_uids: BTreeMap<Id, String>,
     /// The rows of this process. One of an earlier process is never continued, because it may have had another clock.
     #[serde(skip)]
     own_rows: usize,
 }
 
 impl Table {
+    /// Encodes a file's content, which has this table. The UIDs follow it, so that a file without them still opens.
+    pub fn encode(&self, content: &impl Serialize) -> io::Result<Vec<u8>> {
+        postcard::to_vec(&(content, &self.namespace_uids)).map_err(io::Error::other)
+    }
+
+    pub fn decode<T: DeserializeOwned>(
+        bytes: &[u8],
+        table_of: fn(&mut T) -> &mut Table,
+    ) -> Option<T> {
+        let (mut content, rest) = postcard::take_from_bytes(bytes).ok()?;
+        if !rest.is_empty() {
+            table_of(&mut content).namespace_uids = postcard::from_bytes(rest).ok()?;
+        }
+        Some(content)
+    }
+
     /// Returns whether a new minute has begun.
-    pub fn add(
-        &mut self,
-        now: i64,
-        board: Option<&Board>,
-        workloads: &[(Workload, Usage)],
-    ) -> bool {
+    pub fn add(&mut self, now: i64, board: Option<&Board>, samples: &[Sample]) -> bool {
         let start = now - now.rem_euclid(MINUTE);
         let is_new = self.own_rows == 0 || self.minutes.back().is_none_or(|row| row.start != start);
         if is_new {
@@ -99,18 +115,20 @@ impl Table {
                 start,
                 board: None,
                 // With its exact size, it fills the hole that an old row has just left in the heap.
-                workloads: Vec::with_capacity(workloads.len()),
+                workloads: Vec::with_capacity(samples.len()),
             });
             self.own_rows += 1;
         }
 
-        let ids: Vec<Id> = workloads.iter().map(|(name, _)| self.id(name)).collect();
+        let ids: Vec<Id> = (samples.iter())
+            .map(|sample| self.id(&sample.workload, sample.namespace_uid.as_ref()))
+            .collect();
         if let Some(row) = self.minutes.back_mut() {
             if let Some(board) = board {
                 row.add_board(board);
             }
-            for (id, (_, usage)) in ids.into_iter().zip(workloads) {
-                row.add_workload(id, usage);
+            for (id, sample) in ids.into_iter().zip(samples) {
+                row.add_workload(id, &sample.usage);
             }
         }
         if self.names.len() > WORKLOADS_MAX {
@@ -119,15 +137,25 @@ impl Table {
         is_new
     }
 
-    fn id(&mut self, workload: &Workload) -> Id {
-        if let Some((id, _)) = self.names.iter().find(|(_, known)| *known == workload) {
+    /// Namespaces of the same name share no ID.
+    fn id(&mut self, workload: &Workload, namespace_uid: Option<&String>) -> Id {
+        let is_same = |(id, known): &(&Id, &Workload)| {
+            *known == workload && self.namespace_uids.get(id) == namespace_uid
+        };
+        if let Some((id, _)) = self.names.iter().find(is_same) {
             return *id;
         }
 
         let free = (0..Id::MAX).find(|id| !self.names.contains_key(id));
         let id = free.unwrap_or(Id::MAX);
         self.names.insert(id, workload.clone());
+        (self.namespace_uids).extend(namespace_uid.map(|uid| (id, uid.clone())));
         id
+    }
+
+    fn retain_ids(&mut self, is_kept: impl Fn(&Id) -> bool) {
+        self.names.retain(|id, _| is_kept(id));
+        self.namespace_uids.retain(|id, _| is_kept(id));
     }
 
     /// Makes room for another minute.
@@ -157,16 +185,16 @@ impl Table {
                 }
             }
         }
-        self.names.retain(|id, _| ranks.contains_key(id));
+        self.retain_ids(|id| ranks.contains_key(id));
         if self.names.len() <= WORKLOADS_MAX {
             return;
         }
 
-        let others = self.id(&Workload::others());
+        let others = self.id(&Workload::others(), None);
         let mut smallest: Vec<Id> = ranks.keys().copied().filter(|id| *id != others).collect();
         smallest.sort_by_key(|id| ranks.get(id));
         smallest.truncate(self.names.len() - WORKLOADS_MAX);
-        self.names.retain(|id, _| !smallest.contains(id));
+        self.retain_ids(|id| !smallest.contains(id));
 
         let tiers = [&mut self.hours, &mut self.quarters, &mut self.minutes];
         for row in tiers.into_iter().flatten() {
@@ -213,6 +241,7 @@ impl Table {
         (self.hours.len() > HOURS_IN_FILE).then(|| {
             let mut day = Table {
                 names: self.names.clone(),
+                namespace_uids: self.namespace_uids.clone(),
                 hours: self.hours.iter().take(HOURS_IN_FILE).cloned().collect(),
                 ..Table::default()
             };
@@ -253,7 +282,10 @@ impl Table {
         }
 
         for (id, rows) in by_workload {
-            if let Some(workload) = self.names.get(&id) {
+            let namespace_uid = self.namespace_uids.get(&id).map(String::as_str);
+            if let Some(workload) = self.names.get(&id)
+                && report.query().has_namespace_uid(namespace_uid)
+            {
                 report.add_workload(node, workload, &rows);
             }
         }

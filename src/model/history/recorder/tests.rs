@@ -3,7 +3,7 @@
 use super::*;
 use crate::event::{Ending, Exit, ExitReason, ProblemState};
 use crate::query::{DAY, HOUR, Query};
-use crate::usage::Kib;
+use crate::usage::{Kib, Usage};
 use coracle_node_health::host_problems;
 use proptest::prelude::*;
 use std::fs;
@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Midnight, 9 January 2027.
 pub const START: i64 = 1_799_452_800;
+pub const UID: &str = "uid-of-shop";
 const YEAR: i64 = 365 * DAY;
 const MEMORY: Kib = Kib(50 << 10);
 
@@ -18,6 +19,8 @@ pub struct Lab {
     root: tempfile::TempDir,
     pub recorder: Recorder,
     pub now: i64,
+    /// Of the next samples.
+    pub namespace_uid: Option<String>,
     version: &'static str,
 }
 
@@ -41,6 +44,7 @@ impl Lab {
             root,
             recorder,
             now: START,
+            namespace_uid: Some(UID.to_owned()),
             version: "v1",
         }
     }
@@ -60,7 +64,11 @@ impl Lab {
             usage,
             ..Board::default()
         };
-        let pods: Vec<_> = workloads.iter().map(|name| (name.clone(), usage)).collect();
+        let pods = Vec::from_iter(workloads.iter().map(|workload| Sample {
+            workload: workload.clone(),
+            namespace_uid: self.namespace_uid.clone(),
+            usage,
+        }));
         self.recorder.add_usage(self.time(), Some(&board), &pods);
         self.now += seconds;
     }
@@ -73,7 +81,7 @@ impl Lab {
     }
 
     /// With a sample for each quarter of an hour, which is quicker.
-    fn run_hours(&mut self, hours: i64, workloads: &[Workload]) {
+    pub fn run_hours(&mut self, hours: i64, workloads: &[Workload]) {
         for _ in 0..hours {
             for _ in 0..4 {
                 self.sample(HOUR / 4, workloads);
@@ -92,7 +100,7 @@ impl Lab {
         self.recorder.save(0);
     }
 
-    fn boot(&mut self) {
+    pub fn boot(&mut self) {
         coracle_host::remove_dir_all(self.root.path().join("run")).unwrap();
         self.restart();
     }
@@ -104,7 +112,7 @@ impl Lab {
     }
 
     pub fn read(&self, query: &str) -> Report {
-        (self.recorder).read(Query::parse(query).unwrap().at(self.now, i64::MIN))
+        (self.recorder).read(Query::parse(query).unwrap().at(self.now))
     }
 
     /// The last `hours` whole hours of the node: `#` for one with a record, and `.` for a gap.
@@ -159,6 +167,7 @@ fn exit_by(reason: ExitReason, workload: &Workload, line: &str) -> What {
     static RUNS: AtomicU32 = AtomicU32::new(0);
     What::Exit(Box::new(Exit {
         workload: workload.clone(),
+        namespace_uid: Some(UID.to_owned()),
         pod: "p".to_owned(),
         container: "app".to_owned(),
         run: RUNS.fetch_add(1, Ordering::Relaxed).to_string(),
@@ -178,6 +187,7 @@ pub fn problem(code: &str, object: &Workload) -> Problem {
     Problem {
         code: code.to_owned(),
         object: Some(object.clone()),
+        namespace_uid: Some(UID.to_owned()),
         subject: String::new(),
         title: format!("title-of {code}."),
         is_urgent: true,
@@ -468,6 +478,66 @@ fn exits_are_limited_and_the_kill_of_the_night_stays() {
     assert_eq!(lab.recorder.recent_kills(timestamp(START + 25 * HOUR)), []);
 }
 
+fn workloads_of(table: &Table, namespace_uid: Option<&str>) -> Vec<Workload> {
+    let mut query = Query::parse("namespace=shop").unwrap().at(START + 60);
+    query.namespace_uid = namespace_uid.map(str::to_owned);
+    let mut report = ReportBuilder::new(query);
+    table.read("pi", &mut report);
+    Vec::from_iter(report.finish().workloads.into_iter().map(|it| it.workload))
+}
+
+#[test]
+fn a_file_without_uids_opens_for_readers_of_all_namespaces() {
+    let mut lab = Lab::new();
+    lab.run_minutes(1, &[web()]);
+    let without_uids = postcard::to_vec(&lab.recorder.0.state.lock().recent).unwrap();
+
+    let table = Recent::decode(&without_uids).unwrap().table;
+    assert_eq!(workloads_of(&table, None), [web()]);
+    assert_eq!(workloads_of(&table, Some(UID)), []);
+}
+
+#[test]
+fn a_reused_id_does_not_keep_its_uid() {
+    let mut table = Table::default();
+    let sample = |workload, uid: Option<&str>, size| Sample {
+        workload,
+        namespace_uid: uid.map(str::to_owned),
+        usage: Usage {
+            milliseconds: 1000,
+            memory_mean: Kib(size),
+            memory_peak: Kib(size),
+            ..Usage::default()
+        },
+    };
+    let jobs = Vec::from_iter((0..150).map(|number| sample(job(number), Some(UID), 1)));
+    table.add(START, None, &jobs);
+    table.add(START, None, &[sample(web(), None, 1000)]);
+
+    assert!(workloads_of(&table, None).contains(&web()));
+    assert!(!workloads_of(&table, Some(UID)).contains(&web()));
+}
+
+#[test]
+fn an_exit_gets_the_uid_that_is_found_after_it() {
+    let mut lab = Lab::new();
+    for run in ["pod/app/0", "pod-2/app/0"] {
+        let mut what = exit(&web(), "");
+        if let What::Exit(exit) = &mut what {
+            (exit.run, exit.namespace_uid) = (run.to_owned(), None);
+        }
+        lab.add(what);
+    }
+
+    for uid in ["first", "second"] {
+        lab.recorder.set_namespace_uid("pod", uid);
+    }
+    lab.recorder.save(0);
+    lab.restart();
+    let uids = Vec::from_iter(lab.exits().into_iter().map(|exit| exit.namespace_uid));
+    assert_eq!(uids, [Some("first".to_owned()), None]);
+}
+
 #[test]
 fn a_crash_loop_leaves_the_urgent_writes_to_others() {
     let mut lab = Lab::new();
@@ -556,7 +626,7 @@ fn a_reader_joins_a_moved_pod_and_the_problem_of_two_leaders() {
 
     let query = Query::parse("namespace=shop&period=2400")
         .unwrap()
-        .at(second.now, 0);
+        .at(second.now);
     let mut merged = ReportBuilder::new(query.clone());
     merged.add_report("pi-2", second.recorder.read(query.clone()));
     merged.add_report("pi-1", first.recorder.read(query));
@@ -583,11 +653,12 @@ proptest! {
     fn no_content_causes_a_panic(changes: Vec<(prop::sample::Index, u8)>, is_journal: bool) {
         let mut state = State::default();
         state.add(Event::new(timestamp(START), exit(&web(), "line")));
+        let samples = [Sample { workload: web(), namespace_uid: Some(UID.to_owned()), usage: Usage::default() }];
         for minute in 0..3 {
-            state.recent.table.add(START + minute * 60, Some(&Board::default()), &[(web(), Usage::default())]);
+            state.recent.table.add(START + minute * 60, Some(&Board::default()), &samples);
         }
         let mut bytes = if is_journal { state.journal.encode() } else { state.recent.encode() }.unwrap();
-        let query = Query::parse("").unwrap().at(START + HOUR, 0);
+        let query = Query::parse("").unwrap().at(START + HOUR);
         let whole = exercise_decoders(&bytes, &query);
         prop_assert_eq!(whole.events.len() + whole.workloads.len(), 1);
 

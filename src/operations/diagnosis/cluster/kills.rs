@@ -48,6 +48,7 @@ impl Kills {
             if let Some(time) = time.filter(|_| text(end, "/reason") == "OOMKilled") {
                 let exit = Exit {
                     workload: workload.clone(),
+                    namespace_uid: None,
                     pod: text(pod, "/metadata/name").to_owned(),
                     container: container.name.to_owned(),
                     run: String::new(),

@@ -66,7 +66,11 @@ pub async fn ask_nodes(client: &Client, query: NodeQuery) -> Result<Option<Repor
     }
 
     let parameters = [("query", serde_json::json!(query).to_string())];
-    let limit = query.usage_since.map_or(EVENTS_TIMEOUT, |_| NODE_TIMEOUT);
+    let limit = if query.has_usage {
+        NODE_TIMEOUT
+    } else {
+        EVENTS_TIMEOUT
+    };
     let requests = nodes.into_iter().map(|(node, is_ready)| {
         let limit = if is_ready { limit } else { UNREADY_TIMEOUT };
         let parameters = &parameters;
@@ -108,6 +112,7 @@ pub fn recorded_problems(problems: &[problem::Problem]) -> Vec<Problem> {
         .map(|problem| Problem {
             code: problem.code.clone(),
             object: problem.object.as_ref().map(Workload::from),
+            namespace_uid: None,
             subject: problem.subject.clone(),
             title: problem.title.clone(),
             is_urgent: problem.severity == Severity::Act,

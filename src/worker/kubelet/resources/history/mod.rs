@@ -4,6 +4,7 @@
 
 mod claims;
 mod meter;
+mod namespaces;
 
 use crate::host::power_status::PowerStatus;
 use crate::host::usage::{filesystem, node};
@@ -12,12 +13,14 @@ use crate::pod::clock::now_ms;
 use crate::spec::resources;
 use crate::volumes::csi::Csi;
 use claims::ClaimSizes;
+use coracle_client::Client;
 use coracle_history::Workload;
 use coracle_history::recorder::Recorder;
-use coracle_history::usage::{Board, BoardState, Kib, SAMPLE_SECONDS, Usage};
+use coracle_history::usage::{Board, BoardState, Kib, SAMPLE_SECONDS, Sample, Usage};
 use coracle_host::ticks;
 use coracle_runtime::{CgroupReader, MemoryPeak, Runtime};
 use meter::{Limits, Meter, Reading};
+use namespaces::NamespaceUids;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -29,6 +32,7 @@ const INTERVAL: Duration = Duration::from_secs(SAMPLE_SECONDS.unsigned_abs());
 
 pub struct Sampler {
     pub recorder: Recorder,
+    pub namespace_uids: Arc<NamespaceUids>,
     runtime: Arc<Runtime>,
     meters: Mutex<Meters>,
     claims: ClaimSizes,
@@ -50,12 +54,13 @@ fn restarts(view: &PodView) -> u32 {
 }
 
 impl Sampler {
-    pub fn new(recorder: Recorder, runtime: Arc<Runtime>) -> Sampler {
+    pub fn new(recorder: Recorder, client: Client, runtime: Arc<Runtime>) -> Sampler {
         let meters = Meters {
             cgroups: runtime.usage_reader(),
             pods: HashMap::new(),
         };
         Sampler {
+            namespace_uids: NamespaceUids::new(client, recorder.clone()),
             recorder,
             runtime,
             meters: Mutex::new(meters),
@@ -99,10 +104,10 @@ impl Sampler {
                 (self.meters.lock().pods.get(uid(view))).and_then(|(meter, _)| meter.last_mark());
             let recent_peak = measured
                 .as_ref()
-                .map_or_default(|(_, usage)| usage.memory_peak);
+                .map_or_default(|sample| sample.usage.memory_peak);
             peak = meter::peak_of_kill(&own, recent_mark, recent_peak);
-            if let Some((_, usage)) = &mut measured {
-                usage.memory_peak = peak.max(recent_peak);
+            if let Some(sample) = &mut measured {
+                sample.usage.memory_peak = peak.max(recent_peak);
             }
         }
         (self.recorder).add_usage(self.recorder.now(), None, measured.as_slice());
@@ -110,7 +115,7 @@ impl Sampler {
     }
 
     /// `ended_run`: the start of a run that has just ended. `None`: nothing has run since the last reading, or there is none.
-    fn measure(&self, view: &PodView, ended_run: Option<i64>) -> Option<(Workload, Usage)> {
+    fn measure(&self, view: &PodView, ended_run: Option<i64>) -> Option<Sample> {
         let running = view.containers.values().filter(|it| it.running);
         let is_running = running.clone().next().is_some();
         let started_ms = running.map(|it| it.started_ms).chain(ended_run).min()?;
@@ -133,7 +138,11 @@ impl Sampler {
         let limits = Limits::of(&view.pod);
         let mut usage = meter.advance(reading, started_ms, is_running, limits)?;
         usage.disk = self.claims.of(view);
-        Some((Workload::of_pod(&view.pod.metadata), usage))
+        Some(Sample {
+            workload: Workload::of_pod(&view.pod.metadata),
+            namespace_uid: self.namespace_uids.of(uid(view)),
+            usage,
+        })
     }
 
     /// Blocks.

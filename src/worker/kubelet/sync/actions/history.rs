@@ -103,6 +103,7 @@ impl Worker {
 
         let exit = Exit {
             workload: Workload::of_pod(&self.pod.metadata),
+            namespace_uid: history.namespace_uids.of(&self.uid),
             pod: self.pod_name().to_owned(),
             container: container.to_owned(),
             run: format!("{}/{container}/{}", self.uid, ended.attempt),
@@ -115,6 +116,11 @@ impl Worker {
         let now = history.recorder.now();
         let time = timestamp(cluster_ms(ended.exit.finished_at_ms) / 1000).min(now);
         history.recorder.add_event(time, What::Exit(Box::new(exit)));
+
+        // A lookup that has ended just now has not found this exit.
+        if let Some(uid) = history.namespace_uids.of(&self.uid) {
+            history.recorder.set_namespace_uid(&self.uid, &uid);
+        }
     }
 }
 

@@ -152,6 +152,7 @@ impl Worker {
 
     /// Runs the pod until it has left the node, or until `stop`. After `stop` its containers keep running.
     pub async fn run(mut self, refused: Option<PodFailure>, stop: CancellationToken) {
+        let _lookup = self.ctx.history.namespace_uids.look_up(&self.pod);
         if stop
             .run_until_cancelled(self.recover(refused))
             .await
