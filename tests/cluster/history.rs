@@ -112,6 +112,8 @@ fn the_kill_is_named_after_its_pod_has_gone(server: &TestNode, pod: &str) {
     run(server, "history --since=yesterday")
         .must()
         .must_say("ran out of memory at its limit of 16 MiB");
+    let cut = run(server, "history --since=90d").stderr;
+    assert!(cut.contains("nodes keep only 30 days"), "{cut}");
     run(server, "history shp").must_fail_with("there is no application shp");
 }
 

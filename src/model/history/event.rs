@@ -108,6 +108,9 @@ pub struct Exit {
     pub memory_limit: Kib,
     /// Only for those who may read the pod's log.
     pub last_lines: Vec<String>,
+    /// Why it has no last lines, although the container may have printed some. It quotes nothing of the pod.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_error: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

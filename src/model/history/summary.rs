@@ -72,7 +72,9 @@ fn describe_exit(exit: &Exit) -> String {
         ExitReason::Unknown => "ended for an unknown reason".to_owned(),
     };
     let workload = with_namespace(&exit.workload);
-    format!("{workload}: container {container} of pod {pod} {how}.")
+    let lacking = (exit.log_error.as_ref())
+        .map_or_default(|error| format!(" Its last lines are missing: {error}."));
+    format!("{workload}: container {container} of pod {pod} {how}.{lacking}")
 }
 
 fn describe_problem(problem: &Problem, seconds: i64) -> String {

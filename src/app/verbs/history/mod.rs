@@ -69,6 +69,12 @@ pub async fn run(args: HistoryArgs, client: ClientArgs) -> Outcome {
         .context("this server's version keeps no history; upgrade it")?;
     refuse_unknown(&session, &query.selection, &report).await?;
 
+    if period > PERIOD_MAX {
+        eprintln!(
+            "Warning: nodes keep only 30 days, so this begins on {}, later than --since.",
+            report.since.to_zoned(zone.clone()).strftime("%-d %B %Y")
+        );
+    }
     if args.output.is_json() {
         print_json(&serde_json::to_value(&report)?);
     } else {

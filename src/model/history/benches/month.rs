@@ -75,6 +75,7 @@ fn failure(random: &mut StdRng, workload: Workload) -> What {
         memory_peak: Kib(40_000),
         memory_limit: Kib(65_536),
         last_lines: last_lines(&log),
+        log_error: None,
     }))
 }
 

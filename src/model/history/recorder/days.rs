@@ -1,6 +1,6 @@
 //! The hours before the last day. They are only on the card, in files that are written once.
 
-use super::file::{self, Content};
+use super::file::{self, Content, ReadError};
 use super::table::Table;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -54,10 +54,16 @@ pub(super) struct Days {
 }
 
 impl Days {
-    /// Finds the files again after the list was lost.
-    pub fn scan(directory: &Path) -> Days {
-        let files = (0..FILES_MAX).map(|number| file::read(&directory.join(file_name(number))));
-        let mut found: Vec<Day> = files.flatten().map(|file: DayFile| file.day).collect();
+    /// Finds the files again after the list was lost. The names of those that cannot be read go into `damaged`.
+    pub fn scan(directory: &Path, damaged: &mut Vec<String>) -> Days {
+        let mut found = Vec::new();
+        for name in (0..FILES_MAX).map(file_name) {
+            match file::read::<DayFile>(&directory.join(&name)) {
+                Ok(file) => found.push(file.day),
+                Err(ReadError::Missing) => {}
+                Err(ReadError::Damaged | ReadError::Io(_)) => damaged.push(name),
+            }
+        }
         found.sort_by_key(|day| day.number);
 
         let mut days = Days::default();

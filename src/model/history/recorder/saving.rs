@@ -71,7 +71,7 @@ impl Recorder {
         let mut damaged = Vec::new();
         let mut journal: Journal = load(&settings, EVENTS_FILE, &mut damaged).unwrap_or_default();
         let mut recent = load(&settings, USAGE_FILE, &mut damaged).unwrap_or_else(|| Recent {
-            days: Days::scan(&settings.card_dir),
+            days: Days::scan(&settings.card_dir, &mut damaged),
             ..Recent::default()
         });
 

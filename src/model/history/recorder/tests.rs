@@ -176,6 +176,7 @@ fn exit_by(reason: ExitReason, workload: &Workload, line: &str) -> What {
         memory_peak: Kib(64 << 10),
         memory_limit: Kib(64 << 10),
         last_lines: vec![line.to_owned()],
+        log_error: None,
     }))
 }
 
@@ -367,6 +368,39 @@ fn a_damaged_file_costs_only_its_own_part() {
     assert_eq!(
         lab.chart(180),
         "#".repeat(48) + &".".repeat(60) + &"#".repeat(72)
+    );
+}
+
+#[test]
+fn a_day_that_is_not_found_again_is_reported() {
+    let mut lab = Lab::new();
+    lab.run_hours(4 * 24 + 12, &[web()]);
+    for name in ["usage-a", "usage-b", "day-00"] {
+        lab.damage(&format!("card/{name}"));
+    }
+    lab.boot();
+
+    let damage = |file: &str| What::Damage {
+        file: file.to_owned(),
+    };
+    let mut events = lab.events();
+    events.retain(|what| matches!(what, What::Damage { .. }));
+    assert_eq!(events, [damage("usage"), damage("day-00")]);
+}
+
+#[test]
+fn an_exit_says_why_it_has_no_last_lines() {
+    let lab = Lab::new();
+    let mut what = exit(&web(), "");
+    if let What::Exit(exit) = &mut what {
+        exit.log_error = Some("no log".to_owned());
+    }
+    lab.add(what);
+
+    let summary = lab.read("").events.pop().unwrap().summary;
+    assert!(
+        summary.ends_with("code 137. Its last lines are missing: no log."),
+        "{summary}"
     );
 }
 

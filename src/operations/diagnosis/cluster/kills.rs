@@ -57,6 +57,7 @@ impl Kills {
                     memory_peak: Kib::NONE,
                     memory_limit: memory_limit(container),
                     last_lines: Vec::new(),
+                    log_error: None,
                 };
                 self.add(Kill { time, exit }, 0);
             }

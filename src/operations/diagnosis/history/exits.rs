@@ -113,13 +113,23 @@ pub async fn last_lines(client: &Client, problems: &[Problem], count: usize) -> 
         Ok(report) => {
             let mut kills = report.events.iter().rev().filter_map(Event::kill);
             let kill = kills.find(|exit| problem.concerns(&(&exit.workload).into()));
-            let kill = kill.filter(|exit| !exit.last_lines.is_empty());
-            kill.map_or_default(|exit| format!("   Its last lines:\n{}", quoted_lines(exit, count)))
+            kill.map_or_default(|exit| lines_of_kill(exit, count))
         }
         Err(error) if is_refused(error) => String::new(),
         Err(error) => format!("   Its last lines cannot be read: {error}\n"),
     };
     problems.iter().map(lines_of).collect()
+}
+
+fn lines_of_kill(exit: &Exit, count: usize) -> String {
+    match &exit.log_error {
+        Some(error) => format!(
+            "   Its last lines are missing: {}.\n",
+            error.replace(char::is_control, " ")
+        ),
+        None if exit.last_lines.is_empty() => String::new(),
+        None => format!("   Its last lines:\n{}", quoted_lines(exit, count)),
+    }
 }
 
 /// The user may not read the history, or the server's version has none.

@@ -73,19 +73,21 @@ impl Worker {
     }
 
     /// They outlive the pod and its Secrets, so there are none once the variables that must be hidden are unknown.
-    fn last_lines(&self, container: &str, ended: &Ended) -> Vec<String> {
+    /// The error is a reason for readers.
+    fn last_lines(&self, container: &str, ended: &Ended) -> Result<Vec<String>, String> {
         let runtime = &self.ctx.runtime;
         let knows_variables =
             || (runtime.configurations(&self.uid)).is_ok_and(|all| !all.is_empty());
         let output = match &ended.exit.message {
             Some(message) => message.clone(),
-            None if knows_variables() => log_tail(
-                &self.ctx.dirs.log(&self.uid, container, ended.attempt),
-                LOG_BYTES,
-            ),
-            None => return Vec::new(),
+            None if knows_variables() => {
+                let log = self.ctx.dirs.log(&self.uid, container, ended.attempt);
+                log_tail(&log, LOG_BYTES)
+                    .map_err(|error| format!("its log could not be read: {error}"))?
+            }
+            None => return Err("the secrets that must be hidden in them were not known".to_owned()),
         };
-        last_lines(&redact(runtime, &self.uid, &[], &output))
+        Ok(last_lines(&redact(runtime, &self.uid, &[], &output)))
     }
 
     fn record_exit(&self, container: &str, memory_limit: Kib) {
@@ -101,6 +103,7 @@ impl Worker {
             return;
         };
 
+        let lines = coracle_containment::block_in_place(|| self.last_lines(container, ended));
         let exit = Exit {
             workload: Workload::of_pod(&self.pod.metadata),
             namespace_uid: history.namespace_uids.of(&self.uid),
@@ -111,7 +114,8 @@ impl Worker {
             exit_code: ended.exit.code,
             memory_peak,
             memory_limit,
-            last_lines: coracle_containment::block_in_place(|| self.last_lines(container, ended)),
+            log_error: lines.as_ref().err().cloned(),
+            last_lines: lines.unwrap_or_default(),
         };
         let now = history.recorder.now();
         let time = timestamp(cluster_ms(ended.exit.finished_at_ms) / 1000).min(now);

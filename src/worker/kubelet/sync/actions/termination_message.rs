@@ -44,7 +44,7 @@ impl Worker {
                 container.termination_message_policy.as_deref() == Some("FallbackToLogsOnError");
             if message.is_empty() && from_log && ended.exit.code != 0 {
                 let log = self.ctx.dirs.log(&self.uid, &container.name, ended.attempt);
-                message = log_tail(&log, LOG_BYTES_MAX);
+                message = log_tail(&log, LOG_BYTES_MAX).unwrap_or_default();
                 message =
                     crate::containers::redact::redact(&self.ctx.runtime, &self.uid, &[], &message);
             }
@@ -74,8 +74,8 @@ pub fn remove_old_files(directory: &Path, container: &str, attempt: u32) -> std:
 }
 
 /// What a container has printed, as far as the last `bytes_max` bytes of its log have it.
-pub fn log_tail(log: &Path, bytes_max: u64) -> String {
-    log_text(&tail(log, bytes_max).unwrap_or_default())
+pub fn log_tail(log: &Path, bytes_max: u64) -> std::io::Result<String> {
+    Ok(log_text(&tail(log, bytes_max)?))
 }
 
 /// The last `bytes_max` bytes of a file as text.
