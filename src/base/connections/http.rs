@@ -1,7 +1,7 @@
 //! Serves a connection of HTTP/1.1 or HTTP/2, with or without TLS, with limits and graceful shutdown.
 
 use super::header_timer::HeaderTimer;
-use super::unread_body;
+use super::lingering;
 use axum::body::{Body, HttpBody};
 use futures::stream::{FuturesUnordered, StreamExt};
 use http::{Method, Request, Response, Version, header};
@@ -33,6 +33,9 @@ const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// connection that they have used before.
 const FIRST_REQUEST_TIME: Duration = Duration::from_millis(500);
 const FIRST_REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The unread rest of a request's body that is discarded: twenty times the largest that the API takes. Beyond it, only clients
+/// that read while they send get their answer.
+const DISCARDED_BYTES_MAX: usize = 64 << 20;
 
 /// Limits per connection.
 #[derive(Debug, Clone, Copy)]
@@ -45,7 +48,7 @@ pub struct ConnectionLimits {
     /// Time for running requests to finish when the node stops.
     pub drain: Duration,
     /// The clients are those of any web site. They get header names with capitals, on which small devices rely, and no
-    /// HTTP/2 pings, which a paused download cannot answer.
+    /// HTTP/2 pings, which a paused download cannot answer. The handler itself enables [`lingering`].
     pub is_web_proxy: bool,
 }
 
@@ -113,7 +116,17 @@ where
         has_asked.store(true, Ordering::Relaxed);
         let is_http2_head =
             request.method() == Method::HEAD && request.version() == Version::HTTP_2;
-        let (request, rest) = unread_body::watch(request);
+        let mut request = request.map(|body| {
+            // An empty body needs no allocation.
+            if body.is_end_stream() {
+                Body::empty()
+            } else {
+                Body::new(body)
+            }
+        });
+        if !limits.is_web_proxy {
+            lingering::enable(&mut request, DISCARDED_BYTES_MAX, || ());
+        }
         let answering = answer(request);
         let counted = unanswered.token();
         async move {
@@ -121,7 +134,6 @@ where
             if is_http2_head {
                 remove_body(&mut response);
             }
-            rest.discard().await;
             drop(counted);
             Ok::<_, Infallible>(response)
         }
@@ -241,6 +253,29 @@ mod tests {
             }
             client.write_all(b"body").await.unwrap();
             assert!(read_response(&mut client).await.starts_with("HTTP/1.1 403"));
+        }
+    }
+
+    /// The client reads only after it has sent everything, as Python's does.
+    #[tokio::test]
+    async fn a_large_body_is_discarded_up_to_a_limit() {
+        for (bytes, is_taken) in [(7 << 20, true), (2 * DISCARDED_BYTES_MAX, false)] {
+            let (mut client, server) = tokio::io::duplex(1 << 20);
+            let limits = ConnectionLimits {
+                streams_max: 10,
+                head: None,
+                drain: Duration::ZERO,
+                is_web_proxy: false,
+            };
+            let answer = |_: Request<Body>| async { Response::new(Body::empty()) };
+            let stop = CancellationToken::new();
+            tokio::spawn(serve(server, limits, answer, std::future::pending(), stop));
+
+            let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {bytes}\r\n\r\n");
+            client.write_all(head.as_bytes()).await.unwrap();
+            let sent = client.write_all(&vec![0; bytes]).await;
+            assert_eq!(sent.is_ok(), is_taken);
+            assert!(read_response(&mut client).await.starts_with("HTTP/1.1 200"));
         }
     }
 

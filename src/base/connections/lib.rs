@@ -10,11 +10,11 @@ mod capacity;
 mod header_timer;
 pub mod http;
 mod limit;
+pub mod lingering;
 mod listen;
 pub mod private_socket;
 pub mod reserved;
 mod socket;
-mod unread_body;
 
 pub use accept::accept;
 pub use limit::ConnectionLimit;

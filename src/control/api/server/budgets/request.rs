@@ -220,6 +220,10 @@ impl Api {
     /// Reads a body. `claim` gets its length before more than a little of it is kept.
     async fn read_charged(&self, body: Body, claim: &mut Claim) -> ApiResult<Bytes> {
         let length = body.size_hint().exact();
+        if length.is_some_and(|length| length > BODY_BYTES_MAX as u64) {
+            return Err(ApiError::too_large("the request body", BODY_BYTES_MAX));
+        }
+
         let mut chunks = body.into_data_stream();
         let reading = async {
             let (mut kept, mut received, mut has_room) = (Vec::new(), 0, true);
