@@ -109,7 +109,7 @@ fn accumulate(
     patches::apply_json_6902(kustomization, directory, &mut set)?;
     replicas::apply(&kustomization.replicas, &mut set, budget)?;
     images::apply(&kustomization.images, set.all_mut(), budget)?;
-    replacements::apply(&kustomization.replacements, directory, set.all_mut())?;
+    replacements::apply(&kustomization.replacements, directory, &mut set)?;
     Ok(set)
 }
 

@@ -6,6 +6,7 @@ use crate::kustomization::{
     FieldOptions, ObjectSelector, Replacement, ReplacementSource, ReplacementTarget,
 };
 use crate::resource::{Id, Resource};
+use crate::resource_set::{Position, ResourceSet};
 use crate::value_path::{self, ValuePath};
 use crate::yaml;
 use anyhow::{Context, bail, ensure};
@@ -18,12 +19,12 @@ const DEFAULT_FIELD: &str = "metadata.name";
 pub fn apply(
     replacements: &[Replacement],
     directory: &Directory,
-    resources: &mut [Resource],
+    set: &mut ResourceSet,
 ) -> Result<(), anyhow::Error> {
     let budget = directory.budget();
     for replacement in replacements {
         if replacement.path.is_empty() {
-            apply_one(replacement, resources, budget)?;
+            apply_one(replacement, set, budget)?;
             continue;
         }
         ensure!(
@@ -41,7 +42,7 @@ pub fn apply(
         };
         for replacement in read().with_context(|| replacement.path.clone())? {
             ensure!(replacement.path.is_empty(), "unknown field `path`");
-            apply_one(&replacement, resources, budget)?;
+            apply_one(&replacement, set, budget)?;
         }
     }
     Ok(())
@@ -49,7 +50,7 @@ pub fn apply(
 
 fn apply_one(
     replacement: &Replacement,
-    resources: &mut [Resource],
+    set: &mut ResourceSet,
     budget: &Budget,
 ) -> Result<(), anyhow::Error> {
     let source = replacement
@@ -57,13 +58,13 @@ fn apply_one(
         .as_ref()
         .filter(|_| !replacement.targets.is_empty())
         .context("replacements must specify a source and at least one target")?;
-    let value = read_source(source, resources)?;
+    let value = read_source(source, set, budget)?;
 
     for target in &replacement.targets {
-        budget.visit(
-            1 + target.field_paths.len() + target.reject.len(),
-            resources.len(),
-        )?;
+        let select = (target.select.as_ref()).context("target must specify resources to select")?;
+        // An invalid selector is an error also if no object has the name.
+        select.has_labels_of(&Resource::default())?;
+
         let mut paths = Vec::new();
         for path in &target.field_paths {
             paths.push(ValuePath::parse(path)?);
@@ -71,24 +72,47 @@ fn apply_one(
         if paths.is_empty() {
             paths.push(ValuePath::parse(DEFAULT_FIELD)?);
         }
-        for resource in resources.iter_mut() {
-            if !is_target(target, resource)? {
-                continue;
-            }
-            for path in &paths {
-                write_target(&value, path, &target.options, &mut resource.object, budget)
-                    .with_context(|| format!("replacement in {}", resource.id()))?;
-            }
-            ensure!(
-                !exceeds_depth(&resource.object, DEPTH_MAX),
-                "the replacements nest values more than {DEPTH_MAX} levels deep"
-            );
+
+        let matches = |resource: &Resource| is_target(select, target, resource);
+        let found = find(&select.name, 1 + target.reject.len(), set, budget, matches)?;
+        budget.visit(paths.len(), found.len())?;
+        for position in found {
+            set.change(position, |resource| {
+                for path in &paths {
+                    write_target(&value, path, &target.options, &mut resource.object, budget)
+                        .with_context(|| format!("replacement in {}", resource.id()))?;
+                }
+                Ok(())
+            })?;
         }
     }
     Ok(())
 }
 
-fn read_source(source: &ReplacementSource, resources: &[Resource]) -> Result<Value, anyhow::Error> {
+/// Without a `name`, it must look at all objects. `matches` compares each with this many `selectors`.
+fn find(
+    name: &str,
+    selectors: usize,
+    set: &mut ResourceSet,
+    budget: &Budget,
+    matches: impl Fn(&Resource) -> Result<bool, anyhow::Error>,
+) -> Result<Vec<Position>, anyhow::Error> {
+    let counted = |resource: &Resource| {
+        budget.visit(selectors, 1)?;
+        matches(resource)
+    };
+    if name.is_empty() {
+        set.scan(counted)
+    } else {
+        set.find_named(name, budget, counted)
+    }
+}
+
+fn read_source(
+    source: &ReplacementSource,
+    set: &mut ResourceSet,
+    budget: &Budget,
+) -> Result<Value, anyhow::Error> {
     let selector = ObjectSelector {
         group: source.group.clone(),
         version: source.version.clone(),
@@ -97,14 +121,12 @@ fn read_source(source: &ReplacementSource, resources: &[Resource]) -> Result<Val
         namespace: source.namespace.clone(),
         ..ObjectSelector::default()
     };
-    let mut found = resources
-        .iter()
-        .filter(|resource| resource.is_known_as(|id| selects(&selector, id)));
-    let resource = found
-        .next()
+    let matches = |resource: &Resource| Ok(resource.is_known_as(|id| selects(&selector, id)));
+    let found = find(&source.name, 1, set, budget, matches)?;
+    let resource = (found.first().and_then(|position| set.get(*position)))
         .with_context(|| format!("nothing selected by the source {:?}", source.name))?;
     ensure!(
-        found.next().is_none(),
+        found.len() == 1,
         "multiple matches for the source {:?}",
         source.name
     );
@@ -139,11 +161,11 @@ fn read_source(source: &ReplacementSource, resources: &[Resource]) -> Result<Val
     Ok(json!(part))
 }
 
-fn is_target(target: &ReplacementTarget, resource: &Resource) -> Result<bool, anyhow::Error> {
-    let select = target
-        .select
-        .as_ref()
-        .context("target must specify resources to select")?;
+fn is_target(
+    select: &ObjectSelector,
+    target: &ReplacementTarget,
+    resource: &Resource,
+) -> Result<bool, anyhow::Error> {
     if !select.has_labels_of(resource)? || !resource.is_known_as(|id| selects(select, id)) {
         return Ok(false);
     }
@@ -171,6 +193,11 @@ fn write_target(
     object: &mut Value,
     budget: &Budget,
 ) -> Result<(), anyhow::Error> {
+    ensure!(
+        !exceeds_depth(value, DEPTH_MAX.saturating_sub(path.levels())),
+        "the replacements nest values more than {DEPTH_MAX} levels deep"
+    );
+
     let created = if options.create { path.levels() } else { 0 };
     let bytes = memory_bytes(value) + created * LEVEL_BYTES;
     let mut written = false;

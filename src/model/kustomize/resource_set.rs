@@ -67,7 +67,7 @@ impl ResourceSet {
     }
 
     /// `None` if a patch has deleted the object.
-    fn get(&self, Position(at): Position) -> Option<&Resource> {
+    pub fn get(&self, Position(at): Position) -> Option<&Resource> {
         self.list.get(at).filter(|resource| !resource.is_deleted())
     }
 

@@ -112,6 +112,19 @@ fn changes_that_name_their_objects_look_at_no_others() {
 }
 
 #[test]
+fn replacements_that_name_their_objects_look_at_no_others() {
+    let entry = "{source: {name: NAME}, targets: [{select: {name: NAME}, fieldPaths: [spec.a], options: {create: true}}]}";
+    let [few, many] = [2, 20].map(|count| {
+        let budget = Budget::new(usize::MAX);
+        for object in build_each(count, "replacements", entry, &budget).unwrap() {
+            assert_eq!(text(&object, "/spec/a"), text(&object, "/metadata/name"));
+        }
+        budget.visits()
+    });
+    assert_eq!(many, 10 * few);
+}
+
+#[test]
 fn too_many_searches_are_refused_before_the_first_patch() {
     let budget = Budget::new(usize::MAX);
     budget.visit(1, VISITS_MAX - 50).unwrap();
