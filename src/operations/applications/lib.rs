@@ -18,6 +18,7 @@ pub mod project;
 pub mod restart;
 mod rollouts;
 mod task;
+mod tracker;
 mod update;
 pub mod wait;
 pub mod workload;

@@ -1,6 +1,7 @@
 //! Stops, starts and removes Compose services. Each step can be repeated.
 
 use crate::project::{Project, label, name_of};
+use crate::tracker::Tracker;
 use crate::wait::{self, Goal};
 use crate::workload::{CREATED, State, Workload, dependants_first, stop_of};
 use coracle_compose::plan::may_be_one_shot;
@@ -11,6 +12,7 @@ use coracle_records::compose_runs::RUN;
 use coracle_restores::objects::{DEPLOYMENT, POD, POLL, annotation, if_present};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// After the grace period, for a slow node to report a pod's end.
@@ -136,15 +138,22 @@ pub(crate) async fn stop_wave(
         .max();
     let seconds = grace_seconds.map_or(longest.unwrap_or(0).unsigned_abs(), u64::from);
     let deadline = Instant::now() + Duration::from_secs(seconds) + REPORT_TIMEOUT;
-    while !ending.is_empty() && Instant::now() < deadline {
-        tokio::time::sleep(POLL).await;
-        let live = project.workloads().await?;
-        ending.retain(|pod| {
-            live.iter()
-                .flat_map(|workload| &workload.pods)
-                .any(|other| name_of(other) == name_of(pod))
-        });
+    let names: Vec<&str> = wave.iter().map(|workload| workload.name()).collect();
+    let mut tracker = Tracker::new(project, &names);
+    if !ending.is_empty() {
+        tracker.list().await?;
     }
+    while !ending.is_empty() && Instant::now() < deadline {
+        tracker.advance().await?;
+        let live = tracker
+            .workloads()
+            .iter()
+            .flat_map(|workload| &workload.pods);
+        let live: BTreeSet<&str> = live.map(name_of).collect();
+        ending.retain(|pod| live.contains(name_of(pod)));
+    }
+    drop(tracker);
+
     delete_pods(project, wave, grace_seconds).await
 }
 

@@ -274,7 +274,7 @@ pub fn if_allowed<T>(result: Result<T, ClientError>) -> Result<Option<T>, Client
 }
 
 /// The items of a list do not name their kind.
-fn with_kind(mut object: Value, name: &str, Kind(group, _): Kind) -> Value {
+pub(crate) fn with_kind(mut object: Value, name: &str, Kind(group, _): Kind) -> Value {
     let version = format!("{group}/v1");
     object.set("apiVersion", version.trim_start_matches('/'));
     object.set("kind", name);

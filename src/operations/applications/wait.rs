@@ -1,6 +1,7 @@
 //! Shows the progress of services until they reach a goal, or fails with the reason why they will not.
 
 use crate::project::{Project, name_of};
+use crate::tracker::Tracker;
 use crate::workload::{Container, State, Workload, dependants_first};
 use anyhow::anyhow;
 use coracle_object::clock;
@@ -11,7 +12,7 @@ use coracle_object_status::compose::Health;
 use coracle_records::compose::Condition;
 use coracle_records::compose_state::Wait;
 use coracle_restores::objects::{POD, POLL};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// A new Secret may reach the node after its pod, and a status may be a moment old.
@@ -67,9 +68,19 @@ pub async fn until(project: &Project, names: &[&str], goal: Goal) -> Result<(), 
     let mut reported = BTreeMap::new();
     let mut failing_since: BTreeMap<String, Instant> = BTreeMap::new();
 
+    // A start may wait for other services, but a stop does not.
+    let mut tracker = Tracker::new(project, if goal == Goal::Stopped { names } else { &[] });
+    let names: BTreeSet<&str> = names.iter().copied().collect();
+    // Only a list proves success or failure.
+    let mut needs_list = true;
+
     loop {
         let asked = Instant::now();
-        let all = project.workloads().await?;
+        if needs_list {
+            tracker.list().await?;
+        } else {
+            tracker.advance().await?;
+        }
         // Nothing could improve while the server was away, so that time uses up no grace.
         let outage = asked.elapsed().saturating_sub(SHORT_GRACE);
         for since in failing_since.values_mut() {
@@ -77,12 +88,13 @@ pub async fn until(project: &Project, names: &[&str], goal: Goal) -> Result<(), 
         }
 
         let now = clock::now().as_second();
-        let watched = || {
+        let all = tracker.workloads();
+        let watched = Vec::from_iter(
             all.iter()
-                .filter(|workload| names.contains(&workload.name()))
-        };
+                .filter(|workload| names.contains(workload.name())),
+        );
 
-        for workload in watched() {
+        for workload in &watched {
             let is_current = |container: &&Container| {
                 workload.is_rolled_out() || container.state == State::Stopping
             };
@@ -93,38 +105,47 @@ pub async fn until(project: &Project, names: &[&str], goal: Goal) -> Result<(), 
                 }
             }
         }
-        if let Some(name) = names
-            .iter()
-            .find(|name| watched().all(|workload| workload.name() != **name))
-        {
-            anyhow::ensure!(
-                goal == Goal::Stopped,
-                "Deployment {name} was deleted meanwhile"
-            );
-        }
-        let unfinished = unfinished_one_shots(&watched().collect::<Vec<_>>());
-        if unfinished.is_empty() && watched().all(|workload| has_reached(workload, goal)) {
-            return Ok(());
+        if goal != Goal::Stopped && watched.len() < names.len() {
+            let is_gone = |name: &&str| watched.iter().all(|workload| workload.name() != *name);
+            let name = names.iter().copied().find(is_gone).unwrap_or_default();
+            anyhow::bail!("Deployment {name} was deleted meanwhile");
         }
 
-        let mut failures = failures(&all, names, goal, now);
-        failures.extend(
-            unfinished
-                .iter()
-                .filter_map(|container| container_failure(container, Condition::Completed, now)),
-        );
-        failing_since
-            .retain(|message, _| failures.iter().any(|failure| failure.message == *message));
-        for failure in failures {
-            let since = failing_since
-                .entry(failure.message.clone())
-                .or_insert_with(Instant::now);
-            if since.elapsed() >= failure.grace {
-                return Err(failure.into_error());
-            }
+        let unfinished = unfinished_one_shots(&watched);
+        let outcome = if unfinished.is_empty()
+            && watched.iter().all(|workload| has_reached(workload, goal))
+        {
+            Some(Ok(()))
+        } else {
+            let mut failures = failures(all, &names, goal, now);
+            failures.extend(
+                unfinished.iter().filter_map(|container| {
+                    container_failure(container, Condition::Completed, now)
+                }),
+            );
+            first_overdue(failures, &mut failing_since).map(|failure| Err(failure.into_error()))
+        };
+        match outcome {
+            Some(outcome) if tracker.is_listed() => return outcome,
+            outcome => needs_list = outcome.is_some(),
         }
-        tokio::time::sleep(POLL).await;
     }
+}
+
+/// The first failure that has outlasted its grace. `failing_since` has the beginning of each, by its message.
+fn first_overdue(
+    failures: Vec<Failure>,
+    failing_since: &mut BTreeMap<String, Instant>,
+) -> Option<Failure> {
+    let earlier = std::mem::take(failing_since);
+    for Failure { message, .. } in &failures {
+        let since = earlier.get(message).copied().unwrap_or_else(Instant::now);
+        failing_since.insert(message.clone(), since);
+    }
+
+    failures.into_iter().find(|failure| {
+        (failing_since.get(&failure.message)).is_some_and(|since| since.elapsed() >= failure.grace)
+    })
 }
 
 /// Returns the container of `coracle compose run`.
@@ -171,36 +192,39 @@ fn has_reached(workload: &Workload, goal: Goal) -> bool {
 /// Those that another of the workloads awaits. One that keeps its pod has no gate that would show their failure.
 fn unfinished_one_shots<'a>(workloads: &[&'a Workload]) -> Vec<&'a Container> {
     let started = || workloads.iter().copied().filter(|one| one.replicas() > 0);
-    let is_awaited = |workload: &Workload, container: &Container| {
-        started()
-            .flat_map(|dependant| &dependant.options.depends_on)
-            .any(|dependency| {
-                dependency.condition == Condition::Completed
-                    && !dependency.is_optional
-                    && dependency.deployment == workload.name()
-                    && dependency.container == container.name
-            })
-    };
+    let awaited: BTreeSet<(&str, &str)> = started()
+        .flat_map(|dependant| &dependant.options.depends_on)
+        .filter(|dependency| {
+            dependency.condition == Condition::Completed && !dependency.is_optional
+        })
+        .map(|dependency| {
+            (
+                dependency.deployment.as_str(),
+                dependency.container.as_str(),
+            )
+        })
+        .collect();
 
     let mut unfinished = Vec::new();
     for workload in started().filter(|one| one.is_rolled_out()) {
         unfinished.extend(workload.containers.iter().filter(|container| {
-            is_awaited(workload, container) && !meets(container, Condition::Completed)
+            awaited.contains(&(workload.name(), container.name.as_str()))
+                && !meets(container, Condition::Completed)
         }));
     }
     unfinished
 }
 
 /// Also those of dependencies that wait themselves, which `--no-deps` leaves out of `names`.
-fn failures(all: &[Workload], names: &[&str], goal: Goal, now: i64) -> Vec<Failure> {
-    let mut awaited = Vec::new();
+fn failures(all: &[Workload], names: &BTreeSet<&str>, goal: Goal, now: i64) -> Vec<Failure> {
+    let mut awaited = BTreeSet::new();
     let mut failures = Vec::new();
     for workload in dependants_first(all).into_iter().flatten() {
         let waits = workload
             .containers
             .iter()
             .any(|container| container.state == State::Waiting);
-        if names.contains(&workload.name()) || waits && awaited.contains(&workload.name()) {
+        if names.contains(workload.name()) || waits && awaited.contains(workload.name()) {
             failures.extend(failure(workload, all, goal, now));
             if waits && goal != Goal::Stopped {
                 awaited.extend(workload.dependencies());

@@ -14,6 +14,7 @@ use coracle_records::compose_runs::{FINISHED, ONE_SHOT, ROLE, RUN};
 use coracle_records::compose_state::{ProjectRecord, Wait};
 use coracle_restores::objects::{annotation, is_terminating};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// `coracle compose create` has made the service, and it has not been started since.
 /// - On: Deployment
@@ -45,8 +46,11 @@ fn is_stopping(pod: &Value) -> bool {
 }
 
 impl Workload {
-    /// `pods`: those of the whole project.
-    pub fn new(deployment: Value, pods: &[Value]) -> Result<Workload, anyhow::Error> {
+    /// `pods` may have those of other Deployments.
+    pub fn new<'a>(
+        deployment: Value,
+        pods: impl IntoIterator<Item = &'a Value>,
+    ) -> Result<Workload, anyhow::Error> {
         let name = name_of(&deployment);
         let options = annotation(deployment.field(["spec", "template"]), POD_OPTIONS);
         let options = PodOptions::parse(options.unwrap_or("{}"))
@@ -54,7 +58,7 @@ impl Workload {
 
         // Evicted pods stay for a while beside their successors.
         let own = pods
-            .iter()
+            .into_iter()
             .filter(|pod| label(pod, SERVICE) == name)
             .cloned();
         let (mut stopped, mut pods): (Vec<Value>, Vec<Value>) = own.partition(is_finished);
@@ -227,10 +231,14 @@ pub fn dependants_first<'a>(
     let mut rest: Vec<&Workload> = workloads.into_iter().collect();
     let mut waves = Vec::new();
     while !rest.is_empty() {
-        let (needed, free): (Vec<&Workload>, Vec<&Workload>) = rest.iter().partition(|workload| {
-            rest.iter()
-                .any(|other| other.dependencies().any(|name| name == workload.name()))
-        });
+        let awaited: BTreeSet<&str> = rest
+            .iter()
+            .copied()
+            .flat_map(Workload::dependencies)
+            .collect();
+        let (needed, free): (Vec<&Workload>, Vec<&Workload>) = rest
+            .iter()
+            .partition(|workload| awaited.contains(workload.name()));
         // Services from different versions of a file can form a cycle.
         if free.is_empty() {
             waves.push(needed);
