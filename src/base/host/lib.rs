@@ -22,7 +22,7 @@ pub use directory_lock::{
 };
 pub use page_cache::drop_cached_pages;
 #[cfg(target_os = "linux")]
-pub use page_cache::write_back;
+pub use page_cache::{write_back, write_back_range};
 pub use remove::{if_found, remove_if_present};
 pub use replace::{create_private, replace, replace_durably, replace_private};
 pub use system::{free_bytes, make_world_readable, sync_directory};

@@ -17,6 +17,12 @@ pub fn drop_cached_pages(file: &File) {
 /// Hands a file's changed pages to the card, without a flush.
 #[cfg(target_os = "linux")]
 pub fn write_back(file: &File) -> std::io::Result<()> {
+    write_back_range(file, 0, 0)
+}
+
+/// [`write_back`] for a part of the file. No `bytes` mean all up to its end.
+#[cfg(target_os = "linux")]
+pub fn write_back_range(file: &File, offset: u64, bytes: u32) -> std::io::Result<()> {
     use std::os::fd::AsRawFd;
 
     let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
@@ -24,6 +30,8 @@ pub fn write_back(file: &File) -> std::io::Result<()> {
         | libc::SYNC_FILE_RANGE_WAIT_AFTER;
     #[allow(unsafe_code)]
     // SAFETY: the call takes only numbers.
-    let result = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
+    let result = unsafe {
+        libc::sync_file_range(file.as_raw_fd(), offset.cast_signed(), bytes.into(), flags)
+    };
     Ok(nix::errno::Errno::result(result).map(drop)?)
 }
