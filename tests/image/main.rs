@@ -21,4 +21,5 @@ mod registry;
 mod stacking;
 mod store;
 mod transfers;
+mod unsynced;
 mod writers;

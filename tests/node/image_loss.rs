@@ -40,6 +40,14 @@ fn under_a_running_and_a_restarting_pod() {
         .must_fail_with("is in use by a container; delete its pods first");
     // Delete the layer's files, as a failing SD card would lose them.
     let layers = node.data_dir().join("images/layers");
+    let is_synced = || {
+        let mut entries = std::fs::read_dir(&layers).expect("layers").flatten();
+        entries.all(|entry| !entry.path().is_symlink())
+    };
+    assert!(
+        eventually(is_synced),
+        "the node syncs what a pod has pulled"
+    );
     let mut lost = 0;
     for entry in std::fs::read_dir(&layers).expect("layers").flatten() {
         let mark = entry.path().join("fs/etc/mark");

@@ -163,6 +163,8 @@ impl Node {
         })
         .await??;
         neighbours::connect(&images, &self.mesh);
+        self.run_until_stop("sync of pulled images", images.clone().run_sync_loop());
+        self.images = Some(images.clone());
         let folders = config.image_dirs.clone();
         let archives = Arc::new(ImageArchives::new(
             folders,

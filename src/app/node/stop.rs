@@ -13,6 +13,9 @@ use tokio_util::sync::CancellationToken;
 /// How long a task may take to stop before it is abandoned.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// An ordinary card writes 400 MB in this time. An upgrade's guard waits a minute for the whole stop.
+const IMAGE_SYNC_TIMEOUT: Duration = Duration::from_secs(40);
+
 /// A task, with its name for log messages.
 pub(crate) type NamedTask = (&'static str, JoinHandle<()>);
 
@@ -57,7 +60,21 @@ impl Node {
     /// Stops all parts and closes the store. Containers keep running, and clients are refused from now on.
     pub async fn stop(mut self) {
         self.traffic.port_hold = None;
+
+        // The store comes first, because the power may be about to fail.
+        let syncing = self.sync_images();
         self.stop_for_restart(NextStart::Never).await;
+        syncing.await;
+    }
+
+    /// Makes the pulled images durable, for a stop after which no process may take them over.
+    pub fn sync_images(&self) -> impl Future<Output = ()> + use<> {
+        let images = self.images.clone();
+        async move {
+            if let Some(images) = images {
+                let _ = tokio::time::timeout(IMAGE_SYNC_TIMEOUT, images.sync()).await;
+            }
+        }
     }
 
     /// Like [`Node::stop`], but new clients wait some seconds for the next process.

@@ -119,6 +119,10 @@ pub enum ImageError {
     },
     #[error("image {reference} is in use by a container; delete its pods first")]
     InUse { reference: String },
+    #[error(
+        "image {reference} stays until a newer version is on the disk; `coracle status` shows if that fails"
+    )]
+    SuccessorUnsynced { reference: String },
     #[error("image {reference} cannot be exported: {why}")]
     NotExportable {
         reference: String,

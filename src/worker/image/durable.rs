@@ -1,9 +1,24 @@
-//! Atomic writes that survive a power cut, free disk space, and temporary directories that are removed on drop.
+//! Writes that survive a power cut, and free disk space.
 
 use coracle_oci::ImageError;
 use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::OnceLock;
+
+/// An ordinary card needs a tenth of a second for this.
+const WRITE_BACK_STEP_BYTES: u32 = 1 << 20;
+/// Smaller files are left to syncfs(2), which merges their requests. A card takes only 100 requests a second.
+const LARGE_FILE_BYTES: u64 = 100_000;
+
+/// When a new image or layer goes to the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Durability {
+    /// Before it is used.
+    Synced,
+    /// Later, because a pod waits for it.
+    Deferred,
+}
 
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> Result<(), ImageError> {
     coracle_host::replace_durably(path, bytes).map_err(|error| ImageError::io("write", path, error))
@@ -17,10 +32,28 @@ pub(super) fn sync_parent(path: &Path) -> Result<(), ImageError> {
         .map_err(|error| ImageError::io("flush", parent, error))
 }
 
-/// Syncs everything below `directory` with one syncfs(2). It also flushes the rest of that file system, but is much
-/// cheaper than one fsync per file of a layer.
-pub(super) fn sync_tree(directory: &Path) -> Result<(), ImageError> {
-    sync_file_system(directory).map_err(|error| ImageError::io("flush", directory, error))
+/// Writes the large files below `root` in small steps, so that the raft log never waits behind a long queue. The sync
+/// that follows has less to do, and reports the errors.
+pub(super) fn write_back_large_files(root: &Path) {
+    for entry in coracle_host::walk(root).into_iter().flatten() {
+        let metadata = entry
+            .path()
+            .symlink_metadata()
+            .ok()
+            .filter(std::fs::Metadata::is_file);
+        // A sparse file may be far longer than its data.
+        let bytes = metadata.map_or(0, |file| file.len().min(file.blocks() * 512));
+        if bytes < LARGE_FILE_BYTES {
+            continue;
+        }
+
+        let Ok(file) = File::open(entry.path()) else {
+            continue;
+        };
+        for offset in (0..bytes).step_by(WRITE_BACK_STEP_BYTES as usize) {
+            let _ = coracle_host::write_back_range(&file, offset, WRITE_BACK_STEP_BYTES);
+        }
+    }
 }
 
 pub(super) fn sync_file_system(directory: &Path) -> std::io::Result<()> {

@@ -1,11 +1,11 @@
 //! The built-in image `coracle.local/hello`: the node's own binary, so that a first pod needs no network. If the binary
 //! is not static, the image also has its shared libraries.
 
+use super::durable::Durability;
 use super::layer_checksum::WrittenFiles;
 use super::layers::make_root;
 use super::{Images, shared_libraries};
 use coracle_oci::digest::{Digest, HashingReader};
-use coracle_oci::temp_dir::TempDir;
 use coracle_oci::{ImageConfig, ImageError};
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -55,15 +55,19 @@ pub(super) fn ensure(images: &Images, executable: &Path) -> Result<(), ImageErro
     let layers = [diff_id];
     let _pin = images.pin(&layers);
     if !images.layers.is_complete(&layers[0]) {
-        let scratch = TempDir::new(&images.layers.tmp())?;
-        let root = scratch.path().join("fs");
+        let layer = images.layers.begin()?;
+        let root = layer.scratch.path().join("fs");
         write_layer(&root, executable, &metadata)?;
         copy_libraries(&root, &libraries)?;
-        images
-            .layers
-            .commit(&layers[0], scratch, bytes, WrittenFiles::default())?;
+        images.layers.commit(
+            &layers[0],
+            layer,
+            bytes,
+            WrittenFiles::default(),
+            Durability::Synced,
+        )?;
     }
-    images.record(&id, &layers, config, &[NAME.to_owned()])?;
+    images.record(&id, &layers, config, &[NAME.to_owned()], Durability::Synced)?;
     // Keep the previous image, because its containers may still run after an upgrade of the node.
     let previous = match current {
         Some(current) if current.id != id => current.id,

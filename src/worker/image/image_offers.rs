@@ -1,10 +1,10 @@
 //! This node's offers of images to others: their documents, and who may have them.
 //!
-//! `offers/<hex of id>.json` is written after the image's record and removed after it. Without the file, the image is
+//! `offers/<hex of id>.json` is written with the image's record and removed after it. Without the file, the image is
 //! not given to other nodes; the next pull writes it again.
 
 use super::Images;
-use super::durable::replace;
+use super::durable::{replace, sync_parent};
 use super::layers::list_directory;
 use super::neighbours::{Answer, ImageOffer};
 use super::sources::{Credentials, Keyring};
@@ -130,6 +130,23 @@ impl Offers {
         }
     }
 
+    /// Like [`Offers::store`], for a running pull. A new file survives a power cut only after [`Offers::sync`].
+    pub fn store_unsynced(&self, id: &str, offer: &StoredOffer) {
+        let (path, text) = (self.path(id), serde_json::to_vec(offer).unwrap_or_default());
+        let is_new = matches!(path.try_exists(), Ok(false));
+        if !is_new || coracle_host::replace(&path, &text).is_err() {
+            self.store(id, offer);
+        }
+    }
+
+    pub fn sync(&self, id: &str) -> Result<(), ImageError> {
+        let path = self.path(id);
+        let synced = fs::File::open(&path).and_then(|file| file.sync_all());
+        let synced = coracle_host::if_found(synced)
+            .map_err(|error| ImageError::io("flush", &path, error))?;
+        synced.map_or(Ok(()), |()| sync_parent(&path))
+    }
+
     /// Adds to the offer of a recorded image.
     pub fn try_store(&self, id: &str, offer: &StoredOffer) -> Result<(), ImageError> {
         let stored = self.read(id);
@@ -160,11 +177,12 @@ impl Offers {
         replace(&self.path(id), &text)
     }
 
-    /// Removes offers of images for which `is_kept` is false.
+    /// Removes offers of images for which `is_kept` is false, except those of running pulls.
     pub fn sweep(&self, is_kept: impl Fn(&str) -> bool) -> Result<(), ImageError> {
         for path in list_directory(&self.dir)? {
             let stem = path.file_stem().and_then(|stem| stem.to_str());
-            if !stem.is_some_and(|hex| is_kept(&format!("sha256:{hex}"))) {
+            let id = format!("sha256:{}", stem.unwrap_or_default());
+            if !is_kept(&id) && self.running.lock().iter().all(|pull| pull.id != id) {
                 fs::remove_file(&path).map_err(|error| ImageError::io("remove", &path, error))?;
             }
         }

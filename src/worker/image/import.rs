@@ -1,6 +1,7 @@
 //! Finds the images in an archive and imports them.
 
 use super::documents::Documents;
+use super::durable::Durability;
 use super::image_offers::StoredOffer;
 use super::layers::ExpectedLayer;
 use super::{Images, platform};
@@ -121,9 +122,12 @@ fn import_image(
             &expected,
             ProgressReader::new(file, total_bytes, &tell),
             None,
+            Durability::Synced,
         )?;
         tell(total_bytes);
     }
+    // Layers from a pod's pull may take long, and the lock must not wait for them.
+    images.layers.sync(&diff_ids)?;
 
     // The cluster's record must not move the tags back before the image and the proposal are both stored.
     let mut cluster = images.cluster.lock();
@@ -141,6 +145,7 @@ fn import_image(
         &diff_ids,
         found.configuration.into_image_config(),
         &found.names,
+        Durability::Synced,
     )?;
     let offer = StoredOffer {
         is_public: true,

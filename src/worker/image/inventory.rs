@@ -15,7 +15,7 @@ pub struct ImageUsage {
     /// When a container last used it, or 0.
     pub used_ms: i64,
     pub is_in_use: bool,
-    /// Garbage collection never removes it: it is built in, or marked in `registries.yaml`.
+    /// Garbage collection never removes it: it is built in or marked in `registries.yaml`, or its successor is not synced.
     pub is_pinned: bool,
     /// Garbage collection leaves it too: a person has imported it on this node, and it still has a tag.
     pub may_be_only_copy: bool,
@@ -95,6 +95,7 @@ impl Images {
         };
         let mut state = self.state();
         let images = state.records.list();
+        let predecessors = state.records.predecessors();
         state
             .uses
             .by_id
@@ -109,6 +110,7 @@ impl Images {
                 let (found_ms, used_ms) = state.uses.times(&image.id, now_ms);
                 ImageUsage {
                     is_pinned: state.uses.is_kept(&image.id)
+                        || predecessors.contains(&image.id)
                         || patterns
                             .as_ref()
                             .is_none_or(|patterns| is_pinned(&image, patterns)),

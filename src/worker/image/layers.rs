@@ -5,9 +5,9 @@
 //! name followed by a zero byte. `layers/<hex>/tar` is the record from which the layer's tar stream can be reproduced
 //! (`tar_record`); the built-in layer has none. `l/<short>` is a symbolic link to the tree, with a name so short that a hundred of
 //! them fit in overlayfs' mount options. A layer is unpacked in `tmp/`, verified and synced, and only then renamed to
-//! its final path.
+//! its final path. If a pod waits for it, the sync comes later: see `unsynced_layers`.
 
-use super::durable::{make_room, replace, sync_parent, sync_tree};
+use super::durable::{Durability, make_room, replace, sync_parent};
 use super::entry::STREAM_BYTES_MAX;
 use super::layer_checksum::{Checksums, Reading, WrittenFiles};
 use super::migration;
@@ -15,6 +15,7 @@ use super::neighbours::ArrivingLayer;
 use super::pipeline::hash_and_consume;
 use super::tar_record::{self, Growth, Phase, RecordedLayer, RecordingReader, TarRecorder};
 use super::unpack::{UnpackError, UnpackedLayer, unpack};
+use super::unsynced_layers::UnsyncedLayers;
 use super::verify::Verified;
 use coracle_oci::ImageError;
 use coracle_oci::buffers::CountingReader;
@@ -38,8 +39,10 @@ const SHORT_HEX_MIN: usize = 4;
 pub(super) const IMPLICIT_DIRECTORIES_FILE: &str = "undescribed";
 /// A layer without this file counts as incomplete.
 pub(super) const SIZE_FILE: &str = "bytes";
-/// Has a directory for the current boot, with the damaged layers that were replaced: containers may still run on them.
-const REPLACED: &str = "replaced";
+/// Has a directory for the current boot, which the next boot removes. In it are the unsynced layers and records, and the
+/// damaged layers that were replaced: containers may still run on them.
+const BOOTS: &str = "replaced";
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The expected properties of a layer's stream.
 #[derive(Debug, Clone)]
@@ -59,9 +62,17 @@ struct LayerSize {
     top_entries: Option<usize>,
 }
 
+/// A layer in `tmp/`, with its tree in `fs`.
+pub(super) struct NewLayer {
+    pub scratch: TempDir,
+    /// Opened before the first write. syncfs(2) on a later descriptor would miss a failure that another sync has reported.
+    pub disk: File,
+}
+
 #[derive(Debug)]
 pub(super) struct Layers {
     dir: PathBuf,
+    pub unsynced: UnsyncedLayers,
     pub verified: Verified,
 }
 
@@ -70,6 +81,7 @@ impl Layers {
     pub fn at(dir: &Path) -> Layers {
         Layers {
             dir: dir.into(),
+            unsynced: UnsyncedLayers::default(),
             verified: Verified::default(),
         }
     }
@@ -81,8 +93,8 @@ impl Layers {
             fs::create_dir_all(&path).map_err(|error| ImageError::io("create", &path, error))?;
         }
         remove_contents(&layers.tmp())?;
-        if dir.join(REPLACED).exists() && !layers.replaced().exists() {
-            remove_contents(&dir.join(REPLACED))?;
+        if !exists(&layers.boot_dir()?)? && exists(&dir.join(BOOTS))? {
+            remove_contents(&dir.join(BOOTS))?;
         }
         Ok(layers)
     }
@@ -91,9 +103,11 @@ impl Layers {
         self.dir.join("tmp")
     }
 
-    fn replaced(&self) -> PathBuf {
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        self.dir.join(REPLACED).join(boot.trim())
+    /// It may not exist yet.
+    pub fn boot_dir(&self) -> Result<PathBuf, ImageError> {
+        let boot = fs::read_to_string(BOOT_ID)
+            .map_err(|error| ImageError::io("read", Path::new(BOOT_ID), error))?;
+        Ok(self.dir.join(BOOTS).join(boot.trim()))
     }
 
     pub fn layer_dir(&self, diff_id: &Digest) -> PathBuf {
@@ -135,14 +149,21 @@ impl Layers {
 
     /// Moves the rest of a damaged layer away. It stays until the next boot; a second one of the same layer is deleted
     /// when the result is dropped.
-    fn discard(&self, diff_id: &Digest) -> Result<Option<TempDir>, ImageError> {
+    pub fn discard(&self, diff_id: &Digest) -> Result<Option<TempDir>, ImageError> {
         let directory = self.layer_dir(diff_id);
         if fs::symlink_metadata(&directory).is_err() {
             return Ok(None);
         }
-        let scratch = TempDir::new(&self.tmp())?;
-        fs::create_dir_all(self.replaced())
-            .and_then(|()| fs::rename(&directory, self.replaced().join(diff_id.hex())))
+        // An unsynced layer is already in the boot's directory.
+        if directory.is_symlink() {
+            let removed = fs::remove_file(&directory);
+            removed.map_err(|error| ImageError::io("remove", &directory, error))?;
+            return Ok(None);
+        }
+
+        let (scratch, boot_dir) = (TempDir::new(&self.tmp())?, self.boot_dir()?);
+        fs::create_dir_all(&boot_dir)
+            .and_then(|()| fs::rename(&directory, boot_dir.join(diff_id.hex())))
             .or_else(|_| fs::rename(&directory, scratch.path().join("old")))
             .map_err(|error| ImageError::io("remove", &directory, error))?;
         sync_parent(&directory)?;
@@ -197,16 +218,22 @@ impl Layers {
         expected: &ExpectedLayer,
         stream: impl Read,
         arriving: Option<&ArrivingLayer>,
+        mut durability: Durability,
     ) -> Result<(), ImageError> {
         self.check_free_space(expected)?;
-        let scratch = TempDir::new(&self.tmp())?;
+        if !self.may_stay_unsynced(&expected.diff_id)? {
+            durability = Durability::Synced;
+        }
+
+        let layer = self.begin()?;
+        let scratch = &layer.scratch;
         let root = scratch.path().join("fs");
         make_root(&root)?;
         let recorded = start_record(scratch.path())?;
         if let Some(arriving) = arriving {
             arriving.set_data(Some(recorded.clone()));
         }
-        let unpacked = self.unpack_recorded(expected, stream, &root, &recorded);
+        let unpacked = self.unpack_recorded(expected, stream, &root, &recorded, durability);
         if unpacked.is_err()
             && let Some(arriving) = arriving
         {
@@ -224,7 +251,14 @@ impl Layers {
             fs::write(&path, text.collect::<Vec<u8>>())
                 .map_err(|error| ImageError::io("write", &path, error))?;
         }
-        self.commit(&expected.diff_id, scratch, bytes, written)
+        self.commit(&expected.diff_id, layer, bytes, written, durability)
+    }
+
+    pub fn begin(&self) -> Result<NewLayer, ImageError> {
+        let disk =
+            File::open(&self.dir).map_err(|error| ImageError::io("open", &self.dir, error))?;
+        let scratch = TempDir::new(&self.tmp())?;
+        Ok(NewLayer { scratch, disk })
     }
 
     /// The layer's implicit directories, parents first.
@@ -243,14 +277,16 @@ impl Layers {
         Ok(names.map(|name| OsStr::from_bytes(name).into()).collect())
     }
 
-    /// Moves a finished layer (`fs` in `scratch`) to its final path.
+    /// Moves a finished layer to its final path.
     pub fn commit(
         &self,
         diff_id: &Digest,
-        scratch: TempDir,
+        layer: NewLayer,
         bytes: u64,
         written: WrittenFiles,
+        durability: Durability,
     ) -> Result<(), ImageError> {
+        let scratch = &layer.scratch;
         let path = scratch.path().join(SIZE_FILE);
         let top = list_directory(&scratch.path().join("fs"))?.len();
         fs::write(&path, format!("{bytes} {top}"))
@@ -264,15 +300,24 @@ impl Layers {
                 tracing::warn!(layer = %diff_id, %error, "damage to this layer will not be found");
             }
         }
-        sync_tree(scratch.path())?;
+        if durability == Durability::Deferred {
+            return self.commit_unsynced(diff_id, layer);
+        }
+
+        // This also flushes the rest of the file system, but is much cheaper than one fsync per file.
+        nix::unistd::syncfs(&layer.disk)
+            .map_err(|errno| ImageError::io("flush", scratch.path(), errno.into()))?;
         let directory = self.layer_dir(diff_id);
+        let placing = self.unsynced.disks.lock();
         // A layer that is still unreadable, although this one was just written and read, is replaced.
         let _damaged = if self.is_complete(diff_id) {
             None
         } else {
             self.discard(diff_id)?
         };
-        match fs::rename(scratch.path(), &directory) {
+        let renamed = fs::rename(scratch.path(), &directory);
+        drop(placing);
+        match renamed {
             Ok(()) => {
                 self.verified.insert(diff_id);
                 sync_parent(&directory)
@@ -289,6 +334,7 @@ impl Layers {
         stream: impl Read,
         root: &Path,
         recorded: &RecordedLayer,
+        durability: Durability,
     ) -> Result<UnpackedLayer, ImageError> {
         let path = root.with_file_name(tar_record::FILE);
         let file = recorded
@@ -296,7 +342,7 @@ impl Layers {
             .try_clone()
             .map_err(|error| ImageError::io("write", &path, error))?;
         let mut recorder = RefCell::new(TarRecorder::new(file, Arc::clone(&recorded.growth)));
-        let unpacked = self.unpack_verified(expected, stream, root, &mut recorder);
+        let unpacked = self.unpack_verified(expected, stream, root, &mut recorder, durability);
         let mut recorder = recorder.into_inner();
         if unpacked.is_err() {
             recorder.give_up();
@@ -313,11 +359,12 @@ impl Layers {
         stream: impl Read,
         root: &Path,
         recorder: &mut RefCell<TarRecorder>,
+        durability: Durability,
     ) -> Result<UnpackedLayer, ImageError> {
         let layer = expected.diff_id.to_string();
         let what = format!("layer {layer}");
         let mut transferred = Transfer::new(stream, expected.transferred.as_ref());
-        let outcome = unpack_hashed(transferred.reader(), root, recorder);
+        let outcome = unpack_hashed(transferred.reader(), root, recorder, durability);
         let (diff_id, unpacked) = match outcome {
             Ok(done) => done,
             Err(UnpackError::Disk { path, source }) => {
@@ -373,7 +420,7 @@ impl Layers {
         })
     }
 
-    /// Returns the short symbolic link to the layer's tree, and creates it if needed.
+    /// Returns the short symbolic link to the layer's tree, and creates it if needed, as after a power cut.
     pub fn short_link(&self, diff_id: &Digest) -> Result<PathBuf, ImageError> {
         let target = Path::new("../layers").join(diff_id.hex()).join("fs");
         for length in SHORT_HEX_MIN..=diff_id.hex().len() {
@@ -387,10 +434,7 @@ impl Layers {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     match std::os::unix::fs::symlink(&target, &link) {
-                        Ok(()) => {
-                            sync_parent(&link)?;
-                            return Ok(link);
-                        }
+                        Ok(()) => return Ok(link),
                         Err(error)
                             if error.kind() == io::ErrorKind::AlreadyExists
                                 && fs::read_link(&link).is_ok_and(|found| found == target) =>
@@ -413,17 +457,22 @@ impl Layers {
     /// take long, so do not drop it with a lock held.
     pub fn sweep(&self, keep: &BTreeSet<Digest>) -> Result<Vec<TempDir>, ImageError> {
         self.verified.retain(|diff_id| keep.contains(diff_id));
+        (self.unsynced.disks.lock()).retain(|diff_id, _| keep.contains(diff_id));
         let mut removed = Vec::new();
         for entry in list_directory(&self.dir.join("layers"))? {
             let name = entry.file_name().and_then(|name| name.to_str());
-            if name
-                .and_then(Digest::from_hex)
-                .is_some_and(|digest| keep.contains(&digest))
-            {
+            let diff_id = name.and_then(Digest::from_hex);
+            if diff_id.as_ref().is_some_and(|digest| keep.contains(digest)) {
                 continue;
             }
+
             // Move the layer away with one rename, so that a power cut leaves no partial layer.
             let scratch = TempDir::new(&self.tmp())?;
+            if let Some(diff_id) = diff_id.filter(|_| entry.is_symlink()) {
+                let unsynced = self.unsynced_dir(&diff_id)?;
+                coracle_host::if_found(fs::rename(&unsynced, scratch.path().join("unsynced")))
+                    .map_err(|error| ImageError::io("remove", &unsynced, error))?;
+            }
             fs::rename(&entry, scratch.path().join("old"))
                 .map_err(|error| ImageError::io("remove", &entry, error))?;
             sync_parent(&entry)?;
@@ -491,12 +540,13 @@ fn unpack_hashed(
     stream: &mut dyn Read,
     root: &Path,
     recorder: &mut RefCell<TarRecorder>,
+    durability: Durability,
 ) -> Result<(Digest, UnpackedLayer), UnpackError> {
     let tar = decompress(stream).map_err(UnpackError::Source)?;
     let outcome = hash_and_consume(tar, move |inner| {
         let recorder = &*recorder;
         let mut tar = CountingReader::new(RecordingReader { inner, recorder });
-        let unpacked = unpack(&mut tar, root, recorder)?;
+        let unpacked = unpack(&mut tar, root, recorder, durability)?;
 
         // Padding after the archive's end is part of the digest.
         tar.drain(STREAM_BYTES_MAX).map_err(UnpackError::Source)?;
@@ -545,6 +595,11 @@ pub(super) fn list_directory(dir: &Path) -> Result<Vec<PathBuf>, ImageError> {
                 .collect()
         })
         .map_err(|error| ImageError::io("list", dir, error))
+}
+
+fn exists(path: &Path) -> Result<bool, ImageError> {
+    path.try_exists()
+        .map_err(|error| ImageError::io("read", path, error))
 }
 
 fn remove_contents(dir: &Path) -> Result<(), ImageError> {

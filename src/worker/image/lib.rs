@@ -5,14 +5,16 @@
 //! configuration for running them, and the directories of one overlay mount per container, which the runtime mounts.
 //!
 //! Invariants: a layer in `layers/` is complete, verified by both digests and synced to disk. An image's record is
-//! written after its layers and removed before them; names are written last and removed first. Layers used by a running
+//! written after its layers and removed before them; names are written last and removed first. Only a pod's pull returns
+//! before the sync (`sync`). Until then its image is absent after a reboot, and the images that it replaces stay.
+//! Layers used by a running
 //! pull or import are pinned and not removed. Layers are streamed, never held in memory, and stored once, except for
 //! the compressed spool of an archive during its import. Credentials are kept in memory only. This module does not know
 //! pods, containers or the API.
 //!
 //! Other nodes of the cluster get layers from here, and this node from them: see `neighbours`.
 //!
-//! Layout of the directory: `layers/`, `l/` (short links), `images/`, `names.json`, `offers/`, `cluster.json`, `tmp/`; see
+//! Layout of the directory: `layers/`, `l/` (short links), `images/`, `names.json`, `offers/`, `cluster.json`, `replaced/`, `tmp/`; see
 //! `layers`, `records`, `image_offers` and `cluster_names`.
 
 pub mod archive_folders;
@@ -45,11 +47,13 @@ mod shared_libraries;
 mod slots;
 mod sources;
 mod sparse;
+mod sync;
 mod tar_reader;
 mod tar_record;
 mod tree;
 mod types;
 mod unpack;
+mod unsynced_layers;
 mod verify;
 mod wanted;
 pub mod xattr;
@@ -73,6 +77,7 @@ pub use wanted::WantedImages;
 use coracle_oci::digest::Digest;
 use coracle_oci::temp_dir::TempDir;
 use coracle_profile::ImageProfile;
+use durable::Durability;
 pub use durable::set_reclaimer;
 use image_offers::Offers;
 use layers::Layers;
@@ -96,6 +101,7 @@ pub struct Images {
     /// This process has created the directory.
     is_new: bool,
     changed: Notify,
+    unsynced_added: Notify,
     /// Locks on layers being fetched, so that two pulls do not fetch the same one.
     layer_locks: pull::LayerLocks,
     /// Limits the layers that all pulls fetch at once, because each needs buffers.
@@ -144,7 +150,7 @@ impl Images {
     ) -> Result<Arc<Images>, ImageError> {
         let is_new = !dir.join("names.json").exists();
         let layers = Layers::open(dir)?;
-        let mut records = Records::open(dir)?;
+        let mut records = Records::open(dir, layers.boot_dir()?)?;
         let may_be_whole = |layer: &Digest| {
             layers.check(layer).unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot check a layer; its images are kept");
@@ -164,6 +170,7 @@ impl Images {
             cluster: Mutex::new(cluster_names::ClusterNames::open(dir)),
             is_new,
             changed: Notify::new(),
+            unsynced_added: Notify::new(),
             layer_locks: pull::LayerLocks::default(),
             layer_slots: slots::TransferSlots::new(profile.layers_parallel),
             layers_parallel: profile.layers_parallel.max(1),
@@ -252,7 +259,7 @@ impl Images {
     }
 
     /// Like [`Images::pull`]. If no registry can be reached, the image that this node has by the name is returned.
-    /// The layers count against the share of `application`.
+    /// The layers count against the share of `application`. A new image is synced later, by [`Images::run_sync_loop`].
     pub async fn pull_for_pod(
         &self,
         reference: &str,
@@ -275,7 +282,7 @@ impl Images {
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<Image, ImageError> {
         let pulled = self
-            .pull_with(reference, keyring, PullOptions::for_pod(), progress)
+            .pull_with(reference, keyring, PullOptions::for_update(), progress)
             .await?;
         match pulled.origin.without_registry {
             Some(without) if !self.is_imported(&pulled.image) => {
@@ -364,7 +371,7 @@ impl Images {
         result
     }
 
-    /// Removes a tag, and the image with its last tag. Fails if the image's ID is `in_use`.
+    /// Removes a tag, and the image with its last tag. Fails if the image's ID is `in_use`, or its successor is not synced.
     pub fn remove(&self, reference: &str, in_use: &dyn Fn(&str) -> bool) -> Result<(), ImageError> {
         let absent = || ImageError::NotOnNode {
             reference: reference.to_owned(),
@@ -385,6 +392,11 @@ impl Images {
         }
         if in_use(&image.id) {
             return Err(ImageError::InUse {
+                reference: reference.to_owned(),
+            });
+        }
+        if state.records.predecessors().contains(&image.id) {
+            return Err(ImageError::SuccessorUnsynced {
                 reference: reference.to_owned(),
             });
         }
@@ -437,14 +449,22 @@ impl Images {
         diff_ids: &[Digest],
         config: ImageConfig,
         names: &[String],
+        durability: Durability,
     ) -> Result<Image, ImageError> {
+        if durability == Durability::Synced {
+            coracle_containment::block_in_place(|| self.sync_files(id, diff_ids))?;
+        }
+
         let mut size_bytes = 0;
         for diff_id in diff_ids {
             size_bytes += self.layers.bytes(diff_id)?;
         }
-        self.state()
+        let result = self
+            .state()
             .records
-            .put(id, diff_ids, size_bytes, config, names)
+            .put(id, diff_ids, size_bytes, config, names, durability);
+        self.unsynced_added.notify_one();
+        result
     }
 
     /// Removes layers that no image and no running pull uses. Their files are deleted when the result is dropped.

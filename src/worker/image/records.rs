@@ -2,12 +2,15 @@
 //!
 //! `images/<hex of id>.json` describes an image; `names.json` maps every full name, by tag or digest, to an image. One
 //! rename moves a name to another image. An image is written before its names and removed after them.
+//!
+//! Those files know nothing of an unsynced image, so after a power cut its names mean what they meant before. It is in
+//! `unsynced.json` in the boot's directory, from which the node's next process takes it over.
 
-use super::durable::sync_parent;
+use super::durable::{Durability, sync_parent};
 use coracle_host::mirror;
 use coracle_node_health::storage::report_repair;
 use coracle_oci::digest::Digest;
-use coracle_oci::{Image, ImageConfig, ImageError};
+use coracle_oci::{Image, ImageConfig, ImageError, Reference};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -31,22 +34,39 @@ struct Record {
     config: ImageConfig,
 }
 
+/// An entry of `unsynced.json`.
+#[derive(Serialize, Deserialize)]
+struct UnsyncedImage {
+    record: Record,
+    /// Each with the ID that `names.json` has for it.
+    names: BTreeMap<String, Option<String>>,
+}
+
 #[derive(Debug)]
 pub(super) struct Records {
     dir: PathBuf,
+    boot_dir: PathBuf,
+    /// With the unsynced images, like `names`.
     images: BTreeMap<String, Record>,
     names: BTreeMap<String, String>,
+    /// IDs.
+    unsynced: BTreeSet<String>,
+    /// The IDs that `names.json` has for the names of unsynced images.
+    replaced: BTreeMap<String, String>,
 }
 
 impl Records {
     /// Reads the records. Names of missing images are dropped.
-    pub fn open(dir: &Path) -> Result<Records, ImageError> {
+    pub fn open(dir: &Path, boot_dir: PathBuf) -> Result<Records, ImageError> {
         let folder = dir.join("images");
         fs::create_dir_all(&folder).map_err(|error| ImageError::io("create", &folder, error))?;
         let mut records = Records {
             dir: dir.into(),
+            boot_dir,
             images: BTreeMap::new(),
             names: BTreeMap::new(),
+            unsynced: BTreeSet::new(),
+            replaced: BTreeMap::new(),
         };
         for path in mirror::list(&folder).map_err(|error| ImageError::io("list", &folder, error))? {
             let record =
@@ -63,7 +83,36 @@ impl Records {
         records
             .names
             .retain(|_, id| records.images.contains_key(id));
+        records.adopt_unsynced()?;
         Ok(records)
+    }
+
+    fn adopt_unsynced(&mut self) -> Result<(), ImageError> {
+        let Some(adopted) = read::<Vec<UnsyncedImage>>(&self.unsynced_path())? else {
+            return Ok(());
+        };
+        for UnsyncedImage { record, names } in adopted {
+            let id = record.id.clone();
+            // It is synced if the process has ended between its record and its names.
+            if self.images.insert(id.clone(), record).is_none() {
+                self.unsynced.insert(id.clone());
+            }
+
+            for (name, previous) in names {
+                // The name may have moved since, for example under an earlier release.
+                if self.names.get(&name) == previous.as_ref() {
+                    self.move_name(&name, &id);
+                }
+            }
+            if !self.is_unsynced(&id) {
+                self.save_names()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn unsynced_path(&self) -> PathBuf {
+        self.boot_dir.join("unsynced.json")
     }
 
     fn names_path(&self) -> PathBuf {
@@ -75,11 +124,54 @@ impl Records {
         self.dir.join("images").join(format!("{hex}.json"))
     }
 
-    fn save_names(&self) -> Result<(), ImageError> {
-        replace(&self.names_path(), &to_json(&self.names)?)
+    /// The ID that the name will mean after a power cut.
+    fn synced_id(&self, name: &str) -> Option<&String> {
+        let id = self.names.get(name).filter(|id| !self.is_unsynced(id));
+        id.or_else(|| self.replaced.get(name))
     }
 
-    /// Adds an image or changes its names. Writes only if something changed.
+    fn save_names(&self) -> Result<(), ImageError> {
+        let names = self.names.keys();
+        let synced: BTreeMap<_, _> = names
+            .filter_map(|name| Some((name, self.synced_id(name)?)))
+            .collect();
+        replace(&self.names_path(), &to_json(&synced)?)
+    }
+
+    fn save_unsynced(&self) -> Result<(), ImageError> {
+        let path = self.unsynced_path();
+        if self.unsynced.is_empty() {
+            return coracle_host::remove_if_present(&path)
+                .map_err(|error| ImageError::io("remove", &path, error));
+        }
+
+        let records = self.unsynced.iter().filter_map(|id| self.images.get(id));
+        let entries = records.map(|record| {
+            let names = self.names.iter().filter(|(_, id)| **id == record.id);
+            let names = names.map(|(name, _)| (name.clone(), self.replaced.get(name).cloned()));
+            UnsyncedImage {
+                record: record.clone(),
+                names: names.collect(),
+            }
+        });
+        let text = to_json(&entries.collect::<Vec<_>>())?;
+        fs::create_dir_all(&self.boot_dir)
+            .and_then(|()| coracle_host::replace(&path, &text))
+            .map_err(|error| ImageError::io("write", &path, error))
+    }
+
+    /// Returns whether the name meant something else.
+    fn move_name(&mut self, name: &str, id: &str) -> bool {
+        match self.synced_id(name).cloned() {
+            Some(previous) if self.is_unsynced(id) => {
+                self.replaced.insert(name.to_owned(), previous)
+            }
+            _ => self.replaced.remove(name),
+        };
+        self.names.insert(name.to_owned(), id.to_owned()).as_deref() != Some(id)
+    }
+
+    /// Adds an image or changes its names. Writes only if something changed. An image that is synced stays so.
     pub fn put(
         &mut self,
         id: &str,
@@ -87,6 +179,7 @@ impl Records {
         size_bytes: u64,
         config: ImageConfig,
         names: &[String],
+        durability: Durability,
     ) -> Result<Image, ImageError> {
         let new = names
             .iter()
@@ -99,7 +192,8 @@ impl Records {
                 limit: NAMES_MAX as u64,
             });
         }
-        if !self.images.contains_key(id) {
+        let is_new = !self.images.contains_key(id);
+        if is_new {
             if self.images.len() >= IMAGES_MAX {
                 return Err(ImageError::Limit {
                     what: "images on this node".to_owned(),
@@ -122,19 +216,79 @@ impl Records {
                 size_bytes,
                 config,
             };
-            replace(&self.record_path(id), &to_json(&record)?)?;
+            match durability {
+                Durability::Synced => replace(&self.record_path(id), &to_json(&record)?)?,
+                Durability::Deferred => drop(self.unsynced.insert(id.to_owned())),
+            }
             self.images.insert(id.to_owned(), record);
         }
+
         let mut changed = false;
         for name in names {
-            changed |= self.names.insert(name.clone(), id.to_owned()).as_deref() != Some(id);
+            changed |= self.move_name(name, id);
         }
-        if changed {
+        if changed && !self.is_unsynced(id) {
             self.save_names()?;
+        }
+        if changed || is_new {
+            self.save_unsynced()?;
+        }
+        if durability == Durability::Synced {
+            self.sync(id)?;
         }
         self.get(id).ok_or_else(|| ImageError::NotOnNode {
             reference: id.to_owned(),
         })
+    }
+
+    /// Stores the record and the names of an unsynced image, whose layers are durable by now.
+    pub fn sync(&mut self, id: &str) -> Result<(), ImageError> {
+        let Some(record) = self.images.get(id).filter(|_| self.is_unsynced(id)) else {
+            return Ok(());
+        };
+        replace(&self.record_path(id), &to_json(record)?)?;
+
+        self.unsynced.remove(id);
+        if let Err(error) = self.save_names() {
+            self.unsynced.insert(id.to_owned());
+            return Err(error);
+        }
+        self.replaced
+            .retain(|name, _| self.names.get(name).is_some_and(|new| new != id));
+        self.save_unsynced()
+    }
+
+    pub fn is_unsynced(&self, id: &str) -> bool {
+        self.unsynced.contains(id)
+    }
+
+    pub fn unsynced(&self) -> Vec<Image> {
+        self.unsynced.iter().filter_map(|id| self.get(id)).collect()
+    }
+
+    /// The IDs of the synced images from the repositories of unsynced ones. Pods may need them after a power cut.
+    pub fn predecessors(&self) -> BTreeSet<String> {
+        if self.unsynced.is_empty() {
+            return BTreeSet::new();
+        }
+        let repository = |name: &str| Reference::parse(name).ok().map(|name| name.repository());
+        let pulled = self.names.iter().filter(|(_, id)| self.is_unsynced(id));
+        let repositories: BTreeSet<_> = pulled.map(|(name, _)| repository(name)).collect();
+
+        let names = self
+            .names
+            .keys()
+            .filter(|name| repositories.contains(&repository(name)));
+        names
+            .filter_map(|name| self.synced_id(name).cloned())
+            .collect()
+    }
+
+    /// Whether a synced image has this layer.
+    pub fn relies_on(&self, diff_id: &Digest) -> bool {
+        let layer = diff_id.to_string();
+        let mut records = self.images.values();
+        records.any(|record| !self.is_unsynced(&record.id) && record.layers.contains(&layer))
     }
 
     pub fn get(&self, id: &str) -> Option<Image> {
@@ -158,32 +312,44 @@ impl Records {
             .collect()
     }
 
-    /// Gives the image `id` a name. Returns `false` if it is not here.
+    /// Gives the image `id` a name. Returns `false` if it is not here, or not synced yet.
     pub fn add_name(&mut self, name: &str, id: &str) -> Result<bool, ImageError> {
-        if !self.images.contains_key(id) {
+        if !self.images.contains_key(id) || self.is_unsynced(id) {
             return Ok(false);
         }
-        self.put(id, &[], 0, ImageConfig::default(), &[name.to_owned()])?;
+        self.put(
+            id,
+            &[],
+            0,
+            ImageConfig::default(),
+            &[name.to_owned()],
+            Durability::Synced,
+        )?;
         Ok(true)
     }
 
     pub fn remove_name(&mut self, name: &str) -> Result<(), ImageError> {
         self.names.remove(name);
+        self.replaced.remove(name);
+        self.save_unsynced()?;
         self.save_names()
     }
 
     /// Removes an image and all its names.
     pub fn remove_image(&mut self, id: &str) -> Result<(), ImageError> {
         self.names.retain(|_, target| target != id);
+        self.replaced
+            .retain(|name, previous| previous != id && self.names.contains_key(name));
         self.save_names()?;
         let path = self.record_path(id);
         mirror::remove(&path).map_err(|error| ImageError::io("remove", &path, error))?;
         sync_parent(&path)?;
         self.images.remove(id);
-        Ok(())
+        self.unsynced.remove(id);
+        self.save_unsynced()
     }
 
-    /// Removes images with a layer for which `is_whole` is false; returns their IDs.
+    /// Removes images with a layer for which `is_whole` is false; returns their IDs. An unsynced one only loses its tags.
     pub fn remove_incomplete(
         &mut self,
         is_whole: impl Fn(&Digest) -> bool,
@@ -198,10 +364,31 @@ impl Records {
                 })
                 .map(|record| record.id.clone())
                 .collect();
+        let (unsynced, broken): (Vec<_>, Vec<_>) =
+            broken.into_iter().partition(|id| self.is_unsynced(id));
+        for id in &unsynced {
+            self.withdraw_tags(id)?;
+        }
         for id in &broken {
             self.remove_image(id)?;
         }
         Ok(broken)
+    }
+
+    /// Gives the tags of a damaged unsynced image back, as a power cut would. Its record stays, because containers may
+    /// run on its layers.
+    pub fn withdraw_tags(&mut self, id: &str) -> Result<(), ImageError> {
+        let image = self.get(id).filter(|_| self.is_unsynced(id));
+        let Some(image) = image.filter(|image| !image.tags.is_empty()) else {
+            return Ok(());
+        };
+        for tag in image.tags {
+            match self.replaced.remove(&tag) {
+                Some(previous) => self.names.insert(tag, previous),
+                None => self.names.remove(&tag),
+            };
+        }
+        self.save_unsynced()
     }
 
     /// All layers used by images.
@@ -272,8 +459,17 @@ mod tests {
     #[test]
     fn names_can_move_at_their_limit() {
         let dir = tempfile::tempdir().unwrap();
-        let mut records = Records::open(dir.path()).unwrap();
-        let mut put = |id, names: &[String]| records.put(id, &[], 0, ImageConfig::default(), names);
+        let mut records = Records::open(dir.path(), dir.path().join("boot")).unwrap();
+        let mut put = |id, names: &[String]| {
+            records.put(
+                id,
+                &[],
+                0,
+                ImageConfig::default(),
+                names,
+                Durability::Synced,
+            )
+        };
         let names: Vec<String> = (0..NAMES_MAX).map(|tag| format!("a:{tag}")).collect();
         put("a", &names).unwrap();
         assert!(matches!(
@@ -286,13 +482,15 @@ mod tests {
     #[test]
     fn configurations_share_a_budget() {
         let dir = tempfile::tempdir().unwrap();
-        let mut records = Records::open(dir.path()).unwrap();
+        let mut records = Records::open(dir.path(), dir.path().join("boot")).unwrap();
         let config = ImageConfig {
             env: vec![String::new(); 200_000],
             ..ImageConfig::default()
         };
-        records.put("a", &[], 0, config.clone(), &[]).unwrap();
-        let second = records.put("b", &[], 0, config, &[]);
+        records
+            .put("a", &[], 0, config.clone(), &[], Durability::Synced)
+            .unwrap();
+        let second = records.put("b", &[], 0, config, &[], Durability::Synced);
         assert!(matches!(second, Err(ImageError::Limit { .. })));
     }
 }

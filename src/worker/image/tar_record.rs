@@ -509,7 +509,9 @@ mod tests {
             transferred: None,
             transferred_bytes: 0,
         };
-        layers.add(&expected, tar, None).unwrap();
+        layers
+            .add(&expected, tar, None, crate::durable::Durability::Synced)
+            .unwrap();
         diff_id
     }
 

@@ -6,7 +6,7 @@
 pub(super) use super::entry::UnpackError;
 use coracle_oci::media::LAYER_BYTES_MAX;
 
-use super::durable::{make_room, sync_file_system};
+use super::durable::{Durability, make_room, sync_file_system};
 use super::entry::{self, EntryAction, PlannedEntry};
 use super::layer_checksum::WrittenFiles;
 use super::sparse::SparseFile;
@@ -59,13 +59,14 @@ pub(super) fn unpack(
     stream: impl Read,
     root: &Path,
     recorder: &RefCell<TarRecorder>,
+    durability: Durability,
 ) -> Result<UnpackedLayer, UnpackError> {
     let mut unpacker = Unpacker {
         tree: LayerTree::open(root).map_err(|errno| disk_error(root, errno))?,
         root: root.to_owned(),
         bytes: 0,
         unchecked_bytes: 0,
-        pacer: Pacer::default(),
+        pacer: (durability == Durability::Synced).then(Pacer::default),
         written: WrittenFiles::default(),
         directory_times: Vec::new(),
         directory_times_bytes: 0,
@@ -91,7 +92,8 @@ struct Unpacker<'a> {
     bytes: u64,
     /// Bytes written since the last check of the disk's free space.
     unchecked_bytes: u64,
-    pacer: Pacer,
+    /// `None`: the layer is synced later, and only the kernel limits its unwritten pages.
+    pacer: Option<Pacer>,
     written: WrittenFiles,
     /// Times to set at the end, because creating files changes their directory's time.
     directory_times: Vec<(LayerPath, Timestamp)>,
@@ -275,8 +277,11 @@ impl Unpacker<'_> {
             }
         }
 
-        self.pacer.count(written_bytes);
-        let paced = self.pacer.pace(|| sync_file_system(&self.root));
+        let Some(pacer) = &mut self.pacer else {
+            return Ok(());
+        };
+        pacer.count(written_bytes);
+        let paced = pacer.pace(|| sync_file_system(&self.root));
         paced.map_err(|source| UnpackError::Disk {
             path: self.root.clone(),
             source,

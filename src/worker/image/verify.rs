@@ -63,7 +63,7 @@ fn diff_ids(image: &Image) -> impl Iterator<Item = Digest> {
 }
 
 impl Layers {
-    fn is_intact(&self, diff_id: &Digest, reading: Reading<'_>) -> io::Result<bool> {
+    pub(super) fn is_intact(&self, diff_id: &Digest, reading: Reading<'_>) -> io::Result<bool> {
         let directory = self.layer_dir(diff_id);
         let found = Checksums::compute(&directory, reading, WrittenFiles::default())?;
         match Checksums::read(&directory) {
@@ -92,16 +92,26 @@ impl Layers {
     /// Returns a description if the layer is damaged. One that cannot be read for another reason is left alone.
     fn find_damage(&self, diff_id: &Digest, reading: Reading<'_>) -> Option<String> {
         let directory = self.layer_dir(diff_id);
-        let inode = || fs::metadata(&directory).map(|metadata| metadata.ino()).ok();
+        let inode = || {
+            fs::symlink_metadata(&directory)
+                .map(|metadata| metadata.ino())
+                .ok()
+        };
         let before = inode();
         let is_intact = self.is_intact(diff_id, reading).unwrap_or_else(|error| {
             tracing::warn!(layer = %diff_id, %error, "cannot verify a layer");
             !is_damage(&error) && error.kind() != ErrorKind::NotFound
         });
-        // It may have been removed or replaced meanwhile.
+        // It may have been removed, replaced or moved by its sync meanwhile.
         if is_intact || before.is_none() || inode() != before {
             return None;
         }
+        Some(self.mark_damaged(diff_id))
+    }
+
+    /// Returns a description.
+    pub(super) fn mark_damaged(&self, diff_id: &Digest) -> String {
+        let directory = self.layer_dir(diff_id);
         if let Err(error) = coracle_host::remove_if_present(directory.join(SIZE_FILE)) {
             tracing::warn!(layer = %diff_id, %error, "cannot mark a layer as damaged");
         }
@@ -111,7 +121,7 @@ impl Layers {
             directory.display()
         );
         report_repair(damage.clone());
-        Some(damage)
+        damage
     }
 
     fn all(&self) -> Result<Vec<Digest>, ImageError> {

@@ -139,8 +139,8 @@ impl NodeImages<'_> {
         }
     }
 
-    async fn list(&self) -> Result<Vec<Image>, ClientError> {
-        let path = self.path("");
+    async fn list(&self, query: &str) -> Result<Vec<Image>, ClientError> {
+        let path = self.path(query);
         let listed = timeout(
             LIST_TIMEOUT,
             self.site.client.send_value(Method::GET, &path, None),
@@ -152,7 +152,7 @@ impl NodeImages<'_> {
 
     async fn has(&self, key: &str) -> Result<bool, ClientError> {
         Ok(self
-            .list()
+            .list("?synced=true")
             .await?
             .iter()
             .flat_map(|image| &image.digests)
@@ -248,7 +248,7 @@ impl NodeImages<'_> {
         let needed: BTreeSet<String> = kept.into_iter().flat_map(image_names).collect();
 
         let mut has_removed = false;
-        for image in self.list().await? {
+        for image in self.list("").await? {
             if pinned.contains(&image.id) || !is_old_version(&image, &needed) {
                 continue;
             }

@@ -318,7 +318,8 @@ impl Preparation<'_> {
         let images = self.site.archives.images();
         for name in names {
             if images
-                .find(name)
+                .find_synced(name)
+                .await
                 .map_err(|error| SiteError::Pull(Box::new(error)))?
                 .is_some()
             {
@@ -389,10 +390,16 @@ impl Preparation<'_> {
             .collect::<BTreeSet<_>>()
             .len()
             > 1;
-        let is_here = |name: &String| matches!(self.site.archives.images().find(name), Ok(Some(_)));
+        let images = self.site.archives.images();
         for file in &release.files {
-            if matches!(&file.role, Role::Image(names) if is_mixed || !names.last().is_some_and(is_here))
-            {
+            let Role::Image(names) = &file.role else {
+                continue;
+            };
+            let is_here = match names.last() {
+                Some(name) => matches!(images.find_synced(name).await, Ok(Some(_))),
+                None => false,
+            };
+            if is_mixed || !is_here {
                 self.download(&[file]).await?;
                 self.unpack(release, file).await?;
             }

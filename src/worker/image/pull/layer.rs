@@ -2,6 +2,7 @@
 
 use super::Pull;
 use super::unpacking::unpack;
+use crate::durable::Durability;
 use crate::layers::ExpectedLayer;
 use crate::neighbours::{
     BASES_MAX, Choice, Claim, HOPS_MAX, LayerBase, LayerTransfer, Neighbours, NoGiver, choose,
@@ -84,6 +85,7 @@ impl Pull<'_> {
         &self,
         (diff_ids, diff_id): (&[Digest], &Digest),
         source: Option<(&Arc<RemoteImage>, &Descriptor)>,
+        mut durability: Durability,
         sender: mpsc::Sender<Progress>,
     ) -> Result<(), ImageError> {
         let images = self.images;
@@ -94,6 +96,11 @@ impl Pull<'_> {
             let _ = sender.send(Progress::Present { digest }).await;
             return Ok(());
         }
+        // It replaces a damaged layer of an image that counts as durable.
+        if images.state().records.relies_on(diff_id) {
+            durability = Durability::Synced;
+        }
+
         let mut attempts = Attempts {
             has_registry: source.is_some(),
             has_nodes: self.neighbours.is_some(),
@@ -126,7 +133,14 @@ impl Pull<'_> {
                     match transfer.await {
                         Ok(transfer) => {
                             match self
-                                .take(transfer, diff_id, &claim, &sender, &mut attempts)
+                                .take(
+                                    transfer,
+                                    diff_id,
+                                    durability,
+                                    &claim,
+                                    &sender,
+                                    &mut attempts,
+                                )
                                 .await
                             {
                                 Some(result) => return result,
@@ -138,7 +152,9 @@ impl Pull<'_> {
                     }
                 }
                 (Choice::Registry, _, Some((remote, blob))) => {
-                    let result = self.download(remote, blob, diff_id, &claim, &sender).await;
+                    let result = self
+                        .download(remote, blob, diff_id, durability, &claim, &sender)
+                        .await;
                     match result {
                         Err(error) if error.is_transient() && attempts.has_nodes => {
                             attempts.has_registry = false;
@@ -208,6 +224,7 @@ impl Pull<'_> {
         &self,
         transfer: LayerTransfer,
         diff_id: &Digest,
+        durability: Durability,
         claim: &Claim,
         sender: &mpsc::Sender<Progress>,
         attempts: &mut Attempts,
@@ -220,7 +237,7 @@ impl Pull<'_> {
             transferred_bytes: 0,
         };
         let stream = transfer.into_stream();
-        let error = match unpack(self.images, expected, stream, claim, sender).await {
+        let error = match unpack(self.images, expected, durability, stream, claim, sender).await {
             Err(error) if !error.is_of_this_node() => error,
             done => return Some(done),
         };
@@ -250,6 +267,7 @@ impl Pull<'_> {
         remote: &Arc<RemoteImage>,
         layer: &Descriptor,
         diff_id: &Digest,
+        durability: Durability,
         claim: &Claim,
         sender: &mpsc::Sender<Progress>,
     ) -> Result<(), ImageError> {
@@ -261,7 +279,7 @@ impl Pull<'_> {
             transferred_bytes: layer.size,
         };
         let stream = blob::stream(Arc::clone(remote), &blob, 0..layer.size, Some(slot));
-        unpack(self.images, expected, stream, claim, sender).await
+        unpack(self.images, expected, durability, stream, claim, sender).await
     }
 }
 

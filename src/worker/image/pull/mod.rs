@@ -15,7 +15,7 @@ pub(super) use layer::LayerLocks;
 pub(super) use silence::SilenceDetector;
 
 use super::documents::{Documents, ResolvedManifest};
-use super::durable::make_room;
+use super::durable::{Durability, make_room};
 use super::image_offers::{OfferedImage, StoredOffer, new_salt, prove};
 use super::neighbours::{ImageOffer, Neighbours, find_image};
 use super::registry::RemoteImage;
@@ -70,6 +70,7 @@ pub(super) struct PullOptions {
     pub resolved: Option<oneshot::Sender<ImageOffer>>,
     /// Whose share of the transfers it uses.
     pub application: Arc<str>,
+    pub durability: Durability,
 }
 
 impl PullOptions {
@@ -79,13 +80,21 @@ impl PullOptions {
             is_for_node: false,
             resolved: None,
             application: NO_POD.into(),
+            durability: Durability::Synced,
+        }
+    }
+
+    pub fn for_update() -> PullOptions {
+        PullOptions {
+            accepts_own: true,
+            ..PullOptions::for_user()
         }
     }
 
     pub fn for_pod() -> PullOptions {
         PullOptions {
-            accepts_own: true,
-            ..PullOptions::for_user()
+            durability: Durability::Deferred,
+            ..PullOptions::for_update()
         }
     }
 
@@ -93,6 +102,7 @@ impl PullOptions {
         PullOptions {
             is_for_node: true,
             resolved: Some(resolved),
+            durability: Durability::Deferred,
             ..PullOptions::for_user()
         }
     }
@@ -103,6 +113,7 @@ struct Pull<'a> {
     images: &'a Images,
     name: &'a Reference,
     application: Arc<str>,
+    durability: Durability,
     /// Credentials for the image, of the pod and of this node.
     credentials: Vec<Credentials>,
     /// Those for its own registry, not for mirrors.
@@ -162,6 +173,7 @@ pub(super) async fn pull(
         images,
         name,
         application: options.application.clone(),
+        durability: options.durability,
         credentials: credentials.cloned().collect(),
         registry_credentials: registry
             .flat_map(|endpoint| endpoint.credentials.clone())
@@ -223,7 +235,7 @@ pub(super) async fn pull(
     }
 }
 
-fn digests(layers: &[String], what: &str) -> Result<Vec<Digest>, ImageError> {
+pub(super) fn digests(layers: &[String], what: &str) -> Result<Vec<Digest>, ImageError> {
     layers
         .iter()
         .map(|layer| Digest::parse(layer, what))
@@ -298,8 +310,15 @@ impl Pull<'_> {
             (self.progress)(Progress::Present { digest });
         }
         let id = Digest::parse(&image.id, "image")?;
-        self.finish(&id, &diff_ids, image.config, names, without_registry)
-            .map(Some)
+        self.finish(
+            &id,
+            &diff_ids,
+            image.config,
+            names,
+            without_registry,
+            self.durability,
+        )
+        .map(Some)
     }
 
     /// Tells the asking node about an image that was here already.
@@ -418,21 +437,47 @@ impl Pull<'_> {
             let _ = resolved.send(offer);
         }
         self.check_free_space(&content)?;
-        self.fetch_layers(&content).await?;
+
+        // The cluster counts on each copy of an imported image.
+        let durability = if content.offer.is_imported {
+            Durability::Synced
+        } else {
+            self.durability
+        };
+        self.fetch_layers(&content, durability).await?;
+
+        let (offers, id) = (Arc::clone(&images.offers), content.id.to_string());
+        let offer = content.offer;
+        if durability == Durability::Deferred {
+            // Before the record, so that the image's sync finds it.
+            offers.store_unsynced(&id, &offer);
+        }
         let pulled = self.finish(
             &content.id,
             &content.diff_ids,
             content.config,
             &content.names,
             without_registry,
+            durability,
         )?;
-        let (offers, id) = (Arc::clone(&images.offers), content.id.to_string());
-        let offer = content.offer;
-        let _ = coracle_containment::spawn_blocking(move || offers.store(&id, &offer)).await;
+        if durability == Durability::Synced {
+            let storing = coracle_containment::spawn_blocking(move || {
+                offers.store(&id, &offer);
+                // A pod's pull may just have written the same offer.
+                offers.sync(&id)
+            });
+            storing
+                .await
+                .map_err(|error| ImageError::Aborted(error.to_string()))??;
+        }
         Ok(pulled)
     }
 
-    async fn fetch_layers(&self, content: &ImageContent) -> Result<(), ImageError> {
+    async fn fetch_layers(
+        &self,
+        content: &ImageContent,
+        durability: Durability,
+    ) -> Result<(), ImageError> {
         let (sender, mut messages) = mpsc::channel(PROGRESS_QUEUE);
         // The futures start when polled, `layers_parallel` at a time.
         let fetches: Vec<_> = content
@@ -444,7 +489,12 @@ impl Pull<'_> {
                     .source
                     .as_ref()
                     .and_then(|(remote, layers)| Some((remote, layers.get(at)?)));
-                self.fetch_layer((&content.diff_ids, diff_id), source, sender.clone())
+                self.fetch_layer(
+                    (&content.diff_ids, diff_id),
+                    source,
+                    durability,
+                    sender.clone(),
+                )
             })
             .collect();
         drop(sender);
@@ -493,10 +543,11 @@ impl Pull<'_> {
         config: ImageConfig,
         names: &[String],
         without_registry: Option<WithoutRegistry>,
+        durability: Durability,
     ) -> Result<PulledImage, ImageError> {
         let image = self
             .images
-            .record(&id.to_string(), diff_ids, config, names)?;
+            .record(&id.to_string(), diff_ids, config, names, durability)?;
         (self.progress)(Progress::Done {
             image: Box::new(image.clone()),
         });

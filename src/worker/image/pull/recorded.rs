@@ -3,6 +3,7 @@
 use super::{NO_POD, Pull, PulledImage, WithoutRegistry};
 use crate::cluster_names::{Meaning, NameRule};
 use crate::documents::Documents;
+use crate::durable::Durability;
 use crate::neighbours::find_image;
 use crate::{Images, Keyring};
 use coracle_oci::{ImageError, Progress, Reference};
@@ -21,6 +22,7 @@ impl Images {
         let progress = |step: Progress| self.note_progress(&step);
         let pull = Pull {
             application: application.into(),
+            durability: Durability::Deferred,
             ..Pull::within_cluster(self, &name, &progress)
         };
         let Some(meaning) = self.binding(reference) else {
@@ -81,6 +83,7 @@ impl<'a> Pull<'a> {
             images,
             name,
             application: NO_POD.into(),
+            durability: Durability::Synced,
             credentials: Vec::new(),
             registry_credentials: Vec::new(),
             neighbours: images.neighbours(),

@@ -1,6 +1,7 @@
 //! Unpacks a layer while it arrives.
 
 use crate::Images;
+use crate::durable::Durability;
 use crate::import::ProgressReader;
 use crate::layers::{ExpectedLayer, Layers};
 use crate::neighbours::Claim;
@@ -16,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) async fn unpack(
     images: &Images,
     expected: ExpectedLayer,
+    durability: Durability,
     stream: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     claim: &Claim,
     sender: &mpsc::Sender<Progress>,
@@ -47,7 +49,7 @@ pub(super) async fn unpack(
             let _ = sending.try_send(message(done_bytes));
         };
         let reader = ProgressReader::new(reader, total_bytes, &tell);
-        let result = layers.add(&expected, reader, Some(&arriving));
+        let result = layers.add(&expected, reader, Some(&arriving), durability);
         (result, failure, message(total_bytes))
     });
     let (result, failed, last) = unpacking

@@ -27,8 +27,15 @@ const EXPORT_QUEUE: usize = 2;
 /// A client that reads nothing for this long loses its export, which holds a thread.
 const EXPORT_STALL_TIMEOUT: Duration = Duration::from_mins(10);
 
-pub async fn list(State(server): State<Server>) -> Response<Body> {
-    let mut response = Response::new(Body::from(line(&server.ctx.puller.images().list())));
+/// With `synced`, it omits the images that would not survive a power cut.
+pub async fn list(State(server): State<Server>, request: Request<Body>) -> Response<Body> {
+    let images = server.ctx.puller.images();
+    let mut all = images.list();
+    if flag(&query(request.uri()), "synced") {
+        all.retain(|image| images.is_synced(image));
+    }
+
+    let mut response = Response::new(Body::from(line(&all)));
     response.headers_mut().insert(
         ::http::header::CONTENT_TYPE,
         ::http::HeaderValue::from_static("application/json"),
@@ -222,13 +229,21 @@ pub async fn remove(
     request: Request<Body>,
 ) -> Result<Response<Body>, HttpError> {
     let reference = reference(&request)?;
-    let images = server.ctx.puller.images().clone();
-    let used = in_use(&server.pods.views(), &images);
     find(&server, &reference)?;
-    let removed = coracle_containment::spawn_blocking(move || {
-        images.remove(&reference, &|id| used.contains(id))
-    });
-    match removed.await {
+    let try_remove = || {
+        let (images, reference) = (server.ctx.puller.images().clone(), reference.clone());
+        let used = in_use(&server.pods.views(), &images);
+        coracle_containment::spawn_blocking(move || {
+            images.remove(&reference, &|id| used.contains(id))
+        })
+    };
+
+    let mut removed = try_remove().await;
+    if matches!(removed, Ok(Err(ImageError::SuccessorUnsynced { .. }))) {
+        server.ctx.puller.images().sync().await;
+        removed = try_remove().await;
+    }
+    match removed {
         Ok(Ok(())) => {
             server.ctx.node_changed.notify_one();
             Ok(Response::new(Body::from("{}\n")))

@@ -361,6 +361,9 @@ async fn serve(
                 Some(reason) => reason.next_start(&data_dir).await,
                 None => NextStart::Unknown,
             };
+            if reason.is_some_and(|reason| reason.needs_synced_images(next_start, &data_dir)) {
+                node.sync_images().await;
+            }
             node.stop_for_restart(next_start).await;
         }
     };

@@ -5,7 +5,7 @@ use coracle_kubectl::Outcome;
 use coracle_node::NextStart;
 use coracle_node::data_dir::disk::{self, DataDisk};
 use coracle_node::generation::GenerationChanged;
-use coracle_upgrade::node::{guard, is_requested};
+use coracle_upgrade::node::{Record, guard, is_requested};
 use std::path::Path;
 use std::process::ExitCode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -43,6 +43,20 @@ impl StopReason {
             StopReason::Upgrade | StopReason::Repair | StopReason::NewGeneration => {
                 NextStart::Planned
             }
+        }
+    }
+
+    /// Whether a reboot or an earlier release may follow. Neither takes unsynced images over.
+    pub fn needs_synced_images(self, next_start: NextStart, data_dir: &Path) -> bool {
+        match self {
+            StopReason::Requested => {
+                next_start != NextStart::Planned || guard::is_on_trial(data_dir)
+            }
+            StopReason::Upgrade => {
+                !matches!(Record::read(data_dir), Ok(Some(record)) if !record.is_downgrade())
+            }
+            StopReason::PowerFailure => true,
+            StopReason::Repair | StopReason::DiskLost | StopReason::NewGeneration => false,
         }
     }
 

@@ -13,9 +13,11 @@ use coracle_image::{Keyring, PullOrigin, PulledImage};
 use coracle_object::duration;
 use coracle_oci::{Image, ImageConfig};
 use coracle_records::compose::POD_OPTIONS;
+use coracle_records::compose_runs::PREFLIGHT;
 use coracle_records::compose_state::PinnedImage;
 use k8s_openapi::api::core::v1::{Container, Pod, Secret};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How often the progress of pulls is checked. Shorter pulls cost no write of the status.
@@ -48,6 +50,31 @@ impl Worker {
             retry_ms: now_ms + CONFIG_RETRY_MS,
         };
         let (image_state, event) = match need {
+            PullDecision::Present(image)
+                if self.is_preflight() && !self.ctx.puller.images().is_synced(&image) =>
+            {
+                let (ctx, container) = (self.ctx.clone(), name.to_owned());
+                let present = PullResult {
+                    result: Ok(PulledImage {
+                        image: *image,
+                        origin: PullOrigin::default(),
+                    }),
+                    took: Duration::ZERO,
+                    took_with_queue: Duration::ZERO,
+                };
+                let syncing = async move { (container, synced(&ctx, present).await) };
+                self.pulls.spawn(coracle_containment::inherit(syncing));
+
+                let state = self
+                    .state
+                    .record(name)
+                    .map(|record| record.image_state.start_pull());
+                let message = format!("Writing image \"{reference}\" to the disk");
+                (
+                    state.unwrap_or_default(),
+                    (Kind::Normal, "Pulling", message),
+                )
+            }
             PullDecision::Present(image) => {
                 self.choose_image(name, *image);
                 let message = format!("Container image \"{reference}\" already present on machine");
@@ -92,6 +119,12 @@ impl Worker {
         }
     }
 
+    /// Services are replaced once a preflight pod has their images, so those must survive a power cut.
+    fn is_preflight(&self) -> bool {
+        let annotations = self.pod.metadata.annotations.as_ref();
+        annotations.is_some_and(|all| all.contains_key(PREFLIGHT))
+    }
+
     /// A Compose service restarts with the image of its previous run, even if a pull has moved the tag since.
     fn kept_image(&self, name: &str, reference: &str) -> Option<String> {
         self.pod.metadata.annotations.as_ref()?.get(POD_OPTIONS)?;
@@ -125,9 +158,13 @@ impl Worker {
         let policy = PullPolicy::of(container);
         let ctx = self.ctx.clone();
         let pod = self.pod.clone();
+        let is_preflight = self.is_preflight();
         async move {
             let keyring = pod_keyring(&ctx, &pod).await;
-            let pulled = ctx.puller.pull(&pod, &reference, policy, keyring).await;
+            let mut pulled = ctx.puller.pull(&pod, &reference, policy, keyring).await;
+            if is_preflight {
+                pulled = synced(&ctx, pulled).await;
+            }
             (name, pulled)
         }
     }
@@ -215,6 +252,16 @@ impl Worker {
             }
         }
     }
+}
+
+/// Waits until the pulled image is on the disk. A failure is that of the pull.
+async fn synced(ctx: &Context, mut pulled: PullResult) -> PullResult {
+    if let Ok(PulledImage { image, .. }) = &pulled.result
+        && let Err(error) = ctx.puller.images().sync_one(image.clone()).await
+    {
+        pulled.result = Err(Arc::new(error));
+    }
+    pulled
 }
 
 /// Whether a pull of this age is long and makes progress. `idle`: the time since the node last received a part of a layer.
