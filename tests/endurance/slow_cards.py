@@ -45,10 +45,13 @@ def start_load(cluster: Cluster, image: str, megabytes: int) -> set[str]:
 
 
 def watch_load(cluster: Cluster, running: set[str], start: float) -> set[str]:
-    """Waits for the pods, removes those that succeed from `running`, and returns the alarms that were seen."""
+    """Waits for the pods and their images, removes pods that succeed from `running`, and returns the alarms."""
     alarms: set[str] = set()
     servers = itertools.cycle(cluster.servers)
-    while running and uptime() - start < LOAD_SECONDS_MAX:
+    while uptime() - start < LOAD_SECONDS_MAX:
+        if not running and not any(board.has_unsynced_images() for board in cluster.boards):
+            break
+
         time.sleep(POLL_SECONDS)
         for alarm in set(cluster.alarms(next(servers))) - alarms:
             print(f"{uptime() - start:4.0f} s: alarm: {alarm}")

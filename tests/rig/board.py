@@ -62,6 +62,10 @@ class Board:
     def network_namespace(self) -> str:
         return f"/proc/{self._init_pid}/ns/net"
 
+    def has_unsynced_images(self) -> bool:
+        """A power cut would lose them, also after a sync of the file system."""
+        return any(self.data.glob("images/replaced/*/unsynced.json"))
+
     def node_pid(self) -> str:
         return (self.root / "run/node.pid").read_text().strip()
 

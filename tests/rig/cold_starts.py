@@ -55,6 +55,7 @@ def await_service(board: Contender, restarts: int) -> None:
 def cut_power(board: Board) -> None:
     """Syncs first, as the kernel would have on a board that ran for longer."""
     board.card.set_speed(FAST)
+    eventually(lambda: require(not board.has_unsynced_images(), "an image is not synced"))
     board.run("sync --file-system /var/lib")
     board.switch_off()
 
