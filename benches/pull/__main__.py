@@ -1,9 +1,13 @@
 """Measures the time from the creation of a pod with a large image until it is ready, beside Kubernetes with containerd.
 
-Each turn has a newly installed board, which pulls over TLS from a registry in this process. Needs root.
+Each turn has a newly installed board, which pulls over TLS from a registry in this process. Needs root, and the
+programs of Kubernetes and containerd in the PATH. On a slow card alone:
+
+    python3 -B benches/pull CORACLE --cards ordinary
 """
 
 import argparse
+import itertools
 import os
 import subprocess
 import sys
@@ -40,7 +44,7 @@ POLL_SECONDS = 0.05
 @dataclass(frozen=True)
 class Pull:
     ready_seconds: float
-    # containerd starts a pod before its files are on the disk.
+    # Both start a pod before its files are on the disk.
     synced_seconds: float
     cpu_seconds: float
     added_mebibytes: float
@@ -141,22 +145,23 @@ def report(title: str, pulls: list[Pull], first: list[Pull]) -> None:
 
 
 def compare(arguments: argparse.Namespace, lab: Lab) -> bool:
-    image = registry.Registry(lab).publish_layers("large", layers.large_image(arguments.mebibytes), GZIP_LEVEL)
+    publish = registry.Registry(lab).publish_layers
+    sizes = {size: publish(str(size), layers.large_image(size), GZIP_LEVEL) for size in arguments.mebibytes}
     with ExitStack() as cleanup:
         binaries = enumerate(arguments.binaries, start=1)
         boards: list[Contender] = [Coracle(lab, number, cleanup, binary) for number, binary in binaries]
         if arguments.kubernetes:
             boards.append(Upstream(lab, len(boards) + 1, cleanup))
 
-        for card in arguments.cards:
+        for card, (size, image) in itertools.product(arguments.cards, sizes.items()):
             pulls: dict[Contender, list[Pull]] = {board: [] for board in boards}
             for _ in range(arguments.rounds):
                 for board in boards:
                     pulls[board].append(measure(board, card, image))
-                    log.info("%s, %s: %s", card, board.label, pulls[board][-1])
+                    log.info("%s, %s MiB, %s: %s", card, size, board.label, pulls[board][-1])
 
             for board in boards:
-                report(f"{card}, {board.label}", pulls[board], pulls[boards[0]])
+                report(f"{card}, {size} MiB, {board.label}", pulls[board], pulls[boards[0]])
     return True
 
 
@@ -164,7 +169,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="pull", description=__doc__)
     parser.add_argument("binaries", type=Path, nargs="+", help="Coracle, and other builds to compare it with")
     parser.add_argument("--cards", choices=[DISK, *CARDS], nargs="+", default=[DISK, "ordinary"])
-    parser.add_argument("--mebibytes", type=int, default=730, help="of the unpacked image; a card has 2 GiB")
+    parser.add_argument("--mebibytes", type=int, nargs="+", default=[100, 730], help="unpacked; a card has 2 GiB")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--kubernetes", action=argparse.BooleanOptionalAction, default=True)
     parser.add_argument("--logs", type=Path, help="the directory for the boards' logs")
