@@ -166,6 +166,7 @@ pub struct Client {
     agent: &'static str,
     retries: Option<retry::Retries>,
     contact: Arc<retry::Contact>,
+    saver: Option<Arc<dyn informer::ListSaver>>,
 }
 
 impl Client {
@@ -176,6 +177,7 @@ impl Client {
             agent: concat!("coracle/", env!("CARGO_PKG_VERSION")),
             retries: None,
             contact: Arc::default(),
+            saver: None,
         }
     }
 

@@ -2,7 +2,10 @@
 //! this.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
+mod saved;
 mod sink;
+
+pub use saved::{ListSaver, SavedList};
 
 use super::back_off::BackOff;
 use super::read_object::Reading;
@@ -157,6 +160,7 @@ struct Informer {
     watched_at: Option<Instant>,
     /// Unlike `back_off`, it is not reset by events.
     short_watches: BackOff,
+    saved: Option<Box<dyn SavedList>>,
 }
 
 struct Watch {
@@ -192,6 +196,7 @@ enum WatchLine {
 impl Informer {
     fn new(client: &Client, collection: String, scope: Scope) -> Informer {
         Informer {
+            saved: client.saved_list(client.list_key(&collection, &scope)),
             client: client.clone(),
             collection,
             scope,
@@ -220,6 +225,13 @@ impl Informer {
 
     /// Leaves the whole list in the sink, or the one object that has changed.
     async fn next_into(&mut self, sink: &mut dyn ObjectSink) -> EventType {
+        if let Some(objects) = self.saved.as_mut().and_then(|list| list.take_inherited()) {
+            for json in &objects {
+                sink.add(&Reading::of(&self.collection, json), json);
+            }
+            return EventType::Restarted;
+        }
+
         loop {
             if self.watch.is_none() {
                 self.pause_after_short_watch().await;
@@ -271,6 +283,8 @@ impl Informer {
     }
 
     async fn list(&mut self, sink: &mut dyn ObjectSink) -> Result<(), ClientError> {
+        self.client.catch_up().await;
+
         let params = ListParams {
             label_selector: self.scope.label_selector.clone(),
             field_selector: self.scope.field_selector.clone(),
@@ -278,9 +292,17 @@ impl Informer {
             resource_version: (!self.listed).then(|| "0".to_owned()),
         };
         let collection = &self.collection;
-        let mut pages = Pages { collection, sink };
+        let mut pages = Pages {
+            collection,
+            sink,
+            copies: self.saved.is_some().then(Vec::new),
+        };
         let listed = self.client.list_into(collection, &params, &mut pages).await;
+        let copies = pages.copies;
         let version = listed.inspect_err(|_| sink.reset())?;
+        if let (Some(saved), Some(copies)) = (&mut self.saved, copies) {
+            saved.record(&version, Event::Restarted(copies));
+        }
 
         self.watch = None;
         self.listed = true;
@@ -336,6 +358,7 @@ impl Informer {
                 watch.has_received = true;
                 match read(&self.collection, &line, sink) {
                     WatchLine::Event { event, version } => {
+                        self.save(event, version.as_deref().unwrap_or_default(), &line);
                         self.advance(version);
                         Ok(Some(event))
                     }
@@ -356,6 +379,18 @@ impl Informer {
                     }
                 }
             }
+        }
+    }
+
+    fn save(&mut self, event: EventType, version: &str, line: &[u8]) {
+        if let Some(saved) = &mut self.saved
+            && let Some(json) = json_text::field(line, "object")
+        {
+            let change = match event {
+                EventType::Deleted => Event::Deleted,
+                EventType::Applied | EventType::Restarted => Event::Applied,
+            };
+            saved.record(version, change(json.to_vec()));
         }
     }
 

@@ -28,16 +28,24 @@ impl<K: DeserializeOwned + Send> ObjectSink for Vec<Result<K, Unreadable>> {
 pub(super) struct Pages<'a> {
     pub collection: &'a str,
     pub sink: &'a mut dyn ObjectSink,
+    /// The items' JSON, if the list is saved.
+    pub copies: Option<Vec<Vec<u8>>>,
 }
 
 impl PageSink for Pages<'_> {
     fn add_page(&mut self, page: &[u8]) -> Result<PageMetadata, ClientError> {
         read_items(page, &mut |json| {
             self.sink.add(&Reading::of(self.collection, json), json);
+            if let Some(copies) = &mut self.copies {
+                copies.push(json.to_vec());
+            }
         })
     }
 
     fn reset(&mut self) {
         self.sink.reset();
+        if let Some(copies) = &mut self.copies {
+            copies.clear();
+        }
     }
 }
