@@ -1,7 +1,7 @@
 //! HTTP and HTTPS requests through Ingresses to real pods.
 
 use crate::busybox::IMAGE;
-use crate::common::{CommandResult, TestNode, eventually, free_port, run};
+use crate::common::{CommandResult, TestNode, eventually, free_port, in_mount_namespace, run};
 use crate::import_busybox;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 tests![
     a_restart_refuses_no_connection,
+    guards_outlast_a_crash_without_the_store,
     hosts_paths_and_certificates,
     settings_without_effect_get_a_warning
 ];
@@ -45,7 +46,12 @@ fn ask(scheme: &str, port: u16, host: &str, path: &str, more: &[&str]) -> Comman
 
 /// Also returns the ports for HTTP and HTTPS.
 fn node_with_ingress() -> (TestNode, u16, u16) {
-    let mut node = TestNode::prepare();
+    let (node, http, https) = start_with_ingress(TestNode::prepare());
+    import_busybox(&node);
+    (node, http, https)
+}
+
+fn start_with_ingress(mut node: TestNode) -> (TestNode, u16, u16) {
     let (http, https) = (free_port(), free_port());
     node.options = vec![
         "--ingress".to_owned(),
@@ -53,7 +59,6 @@ fn node_with_ingress() -> (TestNode, u16, u16) {
         format!("--ingress-https=127.0.0.1:{https}"),
     ];
     node.up();
-    import_busybox(&node);
     (node, http, https)
 }
 
@@ -311,4 +316,69 @@ fn a_restart_refuses_no_connection() {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
     let refusal = TcpStream::connect_timeout(&address, Duration::from_mins(1)).unwrap_err();
     assert_eq!(refusal.kind(), ErrorKind::ConnectionRefused);
+}
+
+fn guards_outlast_a_crash_without_the_store() {
+    in_mount_namespace(serves_without_the_store);
+}
+
+fn serves_without_the_store() {
+    let node = TestNode::prepare();
+    let run_dir = node.run_dir();
+    run(Command::new("mount")
+        .args(["--mkdir", "-t", "tmpfs", "run"])
+        .arg(&run_dir))
+    .must();
+    let (mut node, http, _) = start_with_ingress(node);
+
+    let kubectl = |node: &TestNode, line: &str| {
+        node.kubectl(&line.split(' ').collect::<Vec<_>>()).must();
+    };
+    let answers = |user: &str, expected: &str| {
+        let options = ["--user", user, "--write-out", "%{http_code}"];
+        eventually(|| {
+            ask("http", http, HOST, "/", &options)
+                .stdout
+                .ends_with(expected)
+        })
+    };
+    let auth = "--annotation=nginx.ingress.kubernetes.io/auth";
+    kubectl(&node, "create service clusterip empty --tcp=80");
+    kubectl(
+        &node,
+        "create secret generic users --from-literal=auth=me:{PLAIN}old",
+    );
+    kubectl(
+        &node,
+        &format!(
+            "create ingress shop --rule={HOST}/*=empty:80 {auth}-type=basic {auth}-secret=users"
+        ),
+    );
+    assert!(answers("me:old", "503") && answers("me:new", "401"));
+    kubectl(
+        &node,
+        r#"patch secret users -p {"stringData":{"auth":"me:{PLAIN}new"}}"#,
+    );
+    assert!(answers("me:old", "401"));
+    node.kill_hard();
+
+    // Opening a pipe waits for its other end.
+    let lock = node.data_dir().join("store/lock");
+    std::fs::remove_file(&lock).unwrap();
+    run(Command::new("mkfifo").arg(&lock)).must();
+    node.up_unready();
+    assert!(answers("me:new", "503"), "{}", node.log());
+    ask("http", http, HOST, "/", &["--user", "me:old"]).must_say("401 Unauthorized");
+    let api = SocketAddr::from((Ipv4Addr::LOCALHOST, node.port));
+    assert!(TcpStream::connect(api).is_err(), "the store has opened");
+
+    node.kill_hard();
+    std::fs::remove_file(&lock).unwrap();
+    node.up();
+    kubectl(&node, "delete ingress shop");
+    assert!(answers("me:new", "404"));
+
+    node.stop();
+    node.reset();
+    run(Command::new("umount").arg("--lazy").arg(&run_dir));
 }

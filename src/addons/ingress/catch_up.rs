@@ -8,9 +8,16 @@ use std::time::Duration;
 /// Time for the other boards to boot after a power cut. If they never return, the sites must still work.
 const QUORUM_TIMEOUT: Duration = Duration::from_mins(1);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+const INGRESSES: &str = "/apis/networking.k8s.io/v1/ingresses";
 
 /// Waits until this server has all committed writes, which any linearizable read proves, or until the timeout.
 pub async fn wait(client: &Client) {
+    // The previous process has served them until a moment ago, so this server was not off.
+    if client.has_inherited(INGRESSES) {
+        return;
+    }
+    client.catch_up().await;
+
     let reading = async {
         loop {
             match client.get::<IngressClass>(None, CLASS).await {

@@ -68,6 +68,7 @@ pub use trial::is_failure;
 pub use upstream::codec;
 
 use coracle_client::Client;
+use coracle_client::informer::ListSaver;
 use coracle_containment::{DedicatedThreads, Work};
 use coracle_ingress_rules::gateway::rule::GatewayPort;
 use coracle_network::catalog::Catalog;
@@ -84,6 +85,8 @@ use tokio_util::sync::CancellationToken;
 pub struct Deps {
     /// Needs permission to read Ingresses, their classes, Secrets, Services and Nodes, and to write Ingresses' status.
     pub client: Client,
+    /// Keeps the inputs of the routes for the next process, with the Secrets that they name.
+    pub saver: Arc<dyn ListSaver>,
     pub catalog: Catalog,
     pub http: ListenPort,
     pub https: ListenPort,
@@ -141,16 +144,17 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
     let sign_in_services = pipeline.guard.sign_in_services.clone();
     let proxies = trusted_proxies::TrustedProxies(parts.trusted_proxies);
     let server = Arc::new(exchange::Server::new(pipeline, forwarder.clone(), proxies));
-    let (client, ends) = (parts.client.clone(), stop.clone());
+    let saving = |client: &Client| client.clone().with_saver(Some(parts.saver.clone()));
+    let (client, ends) = (saving(&parts.client), stop.clone());
     let has_routes = parts.has_routes;
     let (sockets, opened) =
         gateway::Sockets::new(parts.service.gateways.clone(), parts.stop_serving.clone());
-    let (addresses, shared_addresses) = watch::channel(Vec::new());
+    let addresses = Arc::new(status::SharedAddresses::new(&client));
     let gateways = gateway::Controller {
-        client: parts.service.client.clone(),
+        client: saving(&parts.service.client),
         node: parts.service.node.clone(),
         table: watch::Sender::default(),
-        shared_addresses,
+        shared_addresses: addresses.subscribe(),
         sockets: Arc::new(sockets),
         problems: Arc::default(),
     };

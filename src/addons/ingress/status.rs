@@ -1,11 +1,13 @@
 //! Writes the address of the ingress's Service into the Ingresses' status, or else those of its nodes.
 
+use coracle_client::informer::{Event, SavedList};
 use coracle_client::{Client, PatchType};
 use coracle_network::catalog::{Catalog, ServiceEndpoints, View};
 use coracle_object::json_fields::{list, text};
 use coracle_records::annotations::RUNS_INGRESS;
 use futures::future::OptionFuture;
 use k8s_openapi::api::networking::v1::Ingress;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,18 +93,51 @@ fn desired_addresses(nodes: &[&ListedNode], service: Option<&ServiceEndpoints>) 
     }
 }
 
+/// The ingress's addresses, for the Gateways that share them. They are saved, or a new process would take them out of the
+/// Gateways' status until it has listed the Nodes.
+pub struct SharedAddresses {
+    current: watch::Sender<Vec<IpAddr>>,
+    saved: Mutex<Option<Box<dyn SavedList>>>,
+}
+
+impl SharedAddresses {
+    pub fn new(client: &Client) -> SharedAddresses {
+        let mut saved = client.saved_list("ingress-addresses".to_owned());
+        let inherited = saved.as_mut().and_then(|list| list.take_inherited()?.pop());
+        let addresses = inherited.and_then(|json| serde_json::from_slice(&json).ok());
+        SharedAddresses {
+            current: watch::Sender::new(addresses.unwrap_or_default()),
+            saved: Mutex::new(saved),
+        }
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<Vec<IpAddr>> {
+        self.current.subscribe()
+    }
+
+    fn set(&self, addresses: Vec<IpAddr>) {
+        if *self.current.borrow() == addresses {
+            return;
+        }
+        if let Some(saved) = &mut *self.saved.lock() {
+            let json = json!(addresses).to_string().into_bytes();
+            saved.record("", Event::Restarted(vec![json]));
+        }
+        self.current.send_replace(addresses);
+    }
+}
+
 /// Every node with an ingress has one, and writes the same.
 pub struct StatusWriter {
     views: watch::Receiver<Arc<View>>,
     service: Option<Arc<ServiceEndpoints>>,
     has_services: bool,
     retry_at: Option<Instant>,
-    /// For the Gateways that share them.
-    addresses: watch::Sender<Vec<IpAddr>>,
+    addresses: Arc<SharedAddresses>,
 }
 
 impl StatusWriter {
-    pub fn new(catalog: &Catalog, addresses: watch::Sender<Vec<IpAddr>>) -> StatusWriter {
+    pub fn new(catalog: &Catalog, addresses: Arc<SharedAddresses>) -> StatusWriter {
         StatusWriter {
             views: catalog.changes(),
             service: None,
@@ -136,8 +171,7 @@ impl StatusWriter {
 
         let desired = desired_addresses(nodes, self.service.as_deref());
         let addresses: Vec<String> = desired.iter().map(IpAddr::to_string).collect();
-        self.addresses
-            .send_if_modified(|old| std::mem::replace(old, desired) != *old);
+        self.addresses.set(desired);
         for ingress in ingresses {
             // Compare only addresses, because entries may also have ports.
             let entries = list(ingress, "/status/loadBalancer/ingress").iter();

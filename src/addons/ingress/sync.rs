@@ -1,6 +1,6 @@
 //! Watches the API objects that the ingress needs, and updates routes, certificates and status.
 
-use super::certificates::{self, Certificate, Resolver, SecretName};
+use super::certificates::{self, Resolver, SecretName};
 use super::guards::Users;
 use super::named_objects::{NamedObjects, ObjectReference};
 use super::routes::{GatewayTable, Routes};
@@ -14,7 +14,6 @@ use coracle_ingress_rules::classes::{is_orphaned, is_ours, serving_class};
 use coracle_ingress_rules::guards::PasswordSecret;
 use coracle_ingress_rules::passwords::Passwords;
 use coracle_ingress_rules::route::RouteSet;
-use coracle_ingress_rules::tls_secret::SECRET_TYPE;
 use coracle_object::json_fields::text;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Secret;
@@ -30,10 +29,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Changes within this time are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
-/// At the start, clients wait this long at most for the Secrets that are read by name.
-const SECRETS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Ingresses wait this long at most for the Gateways' routes, without which their common ports would answer 404.
-const GATEWAYS_TIMEOUT: Duration = Duration::from_secs(10);
+/// At the start, clients wait this long at most for Secrets and for the Gateways' routes. Without them they would get a
+/// self-signed certificate, or 404.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Objects by namespace and name.
 type Objects<V> = ObjectCache<(String, String), V>;
@@ -66,8 +64,6 @@ struct ClusterState {
     /// An input of the routes has changed since they were published.
     has_stale_routes: bool,
     classes: Objects<Value>,
-    /// Only Secrets with a valid certificate.
-    secrets: Objects<Certificate>,
     nodes: Objects<ListedNode>,
     gateways: Option<Arc<GatewayTable>>,
 }
@@ -88,22 +84,17 @@ pub async fn run(
     let mut ingresses = informer_with_unreadable(&client, all());
     let mut services = informer_at::<Value>(&client, at("/api/v1/services"), all());
     let mut passwords = NamedObjects::<PasswordSecret>::new();
-    let mut other_secrets = NamedObjects::<SecretName>::new();
+    let mut tls_secrets = NamedObjects::<SecretName>::new();
     let mut classes = informer_at::<Value>(
         &client,
         at("/apis/networking.k8s.io/v1/ingressclasses"),
         all(),
     );
-    let mut nodes = informer_at::<ListedNode>(&client, at("/api/v1/nodes"), all());
-    let tls_only = Scope {
-        field_selector: Some(format!("type={SECRET_TYPE}")),
-        ..Scope::default()
-    };
-    let mut secrets = informer_at::<Value>(&client, at("/api/v1/secrets"), tls_only);
+    // Only the status needs them.
+    let unsaved = client.clone().with_saver(None);
+    let mut nodes = informer_at::<ListedNode>(&unsaved, at("/api/v1/nodes"), all());
     let mut state = ClusterState::default();
     gateways.mark_changed();
-    // The first list by type reads all Secrets. So at first the Ingresses' own Secrets are read by name.
-    let mut lists_secrets = false;
     let mut completed_at = None;
     let mut due: Option<Instant> = None;
     loop {
@@ -124,8 +115,7 @@ pub async fn run(
             }
             Some(()) = passwords.changed() => state.has_stale_routes = true,
             Some(event) = nodes.next() => state.nodes.apply(event, ListedNode::key, Some),
-            Some(event) = secrets.next(), if lists_secrets => state.secrets.apply(event, name_of, Certificate::of),
-            Some(()) = other_secrets.changed() => {}
+            Some(()) = tls_secrets.changed() => {}
             Some(()) = status.changed() => {}
             () = settled => {
                 due = None;
@@ -133,14 +123,13 @@ pub async fn run(
                     if std::mem::take(&mut state.has_stale_routes) {
                         routes.send_replace(Arc::new(state.routes(&client, &mut passwords)));
                     }
-                    state.publish_certificates(&client, &mut other_secrets, &certificates);
+                    state.publish_certificates(&client, &mut tls_secrets, &certificates);
 
-                    let waited = completed_at.get_or_insert_with(Instant::now).elapsed();
-                    let is_late = waited >= SECRETS_TIMEOUT;
-                    let has_gateways = state.gateways.is_some() || waited >= GATEWAYS_TIMEOUT;
-                    let has_secrets = passwords.is_synced() && other_secrets.is_synced();
-                    lists_secrets |= has_secrets || is_late;
-                    if has_gateways && (has_secrets || is_late && state.secrets.is_synced()) {
+                    // While the store is closed, what is missing has had no chance to arrive.
+                    let is_late = client.has_caught_up()
+                        && completed_at.get_or_insert_with(Instant::now).elapsed() >= START_TIMEOUT;
+                    let has_secrets = passwords.is_synced() && tls_secrets.is_synced();
+                    if has_secrets && state.gateways.is_some() || is_late {
                         has_routes.cancel();
                     } else {
                         due = Some(Instant::now() + BATCH_DELAY);
@@ -286,24 +275,20 @@ impl ClusterState {
             .collect()
     }
 
-    /// Also starts to watch the Secrets that it lacks: other controllers accept them with any type, such as `Opaque`.
+    /// Also starts to watch their Secrets. A list by type would read all Secrets of the cluster, and hold keys of others.
     fn publish_certificates(
         &self,
         client: &Client,
-        others: &mut NamedObjects<SecretName>,
+        secrets: &mut NamedObjects<SecretName>,
         resolver: &Resolver,
     ) {
         let ours = self.own_ingresses();
-        let secrets = self.secrets.objects();
         let referenced = certificates::referenced_secrets(ours.iter().copied());
-        let lacking = referenced
-            .iter()
-            .filter(|name| !secrets.contains_key(*name));
-        others.watch_only(client, &lacking.collect());
+        secrets.watch_only(client, &referenced.iter().collect());
 
         resolver.replace_gateways(self.gateways.clone().unwrap_or_default());
         resolver.replace(certificates::index(&ours, |name| {
-            secrets.get(name).or_else(|| others.contents.get(name))
+            secrets.contents.get(name)
         }));
     }
 

@@ -77,7 +77,7 @@ impl Node {
                 "other nodes do not route to this node's pods: {why}; remove the node, reset it, and let it join without --pod-cidr"
             );
         }
-        let runtime = PodRuntime::open(&config, ranges, services).await?;
+        let runtime = PodRuntime::open(&config, ranges, services, None).await?;
         self.run(
             "API forwarding",
             forward_connections(
@@ -146,7 +146,7 @@ impl Node {
         membership
             .mesh
             .serve(Service::Kubelet, Arc::new(KubeletHandler(own.clone())));
-        let mut role = KubeletOptions {
+        let role = KubeletOptions {
             client,
             is_server: false,
             history: self.start_history(&config).await?,
@@ -157,9 +157,14 @@ impl Node {
             ),
             annotations: BTreeMap::new(),
             local_kubelet: own,
-            ingress: None,
         };
-        let traffic = self.start_traffic(&config, &runtime, &mut role).await?;
+        let (client, cluster) = (&role.client, runtime.cluster_ranges());
+        let traffic = self
+            .start_forwarding(&config, &runtime.network, cluster, client, None)
+            .await?;
+        let traffic = self
+            .complete_traffic(&config, &runtime, client, traffic)
+            .await?;
         self.start_kubelet(config, runtime, role, traffic)
             .await
             .map(drop)

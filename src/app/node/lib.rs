@@ -245,7 +245,7 @@ pub struct Node {
     started_ms: i64,
     _lock: std::sync::Arc<coracle_host::DirectoryLock>,
     /// Tells a node in a copy of the data directory that the pods are not its own.
-    _run_lock: Option<coracle_host::DirectoryLock>,
+    run_lock: Option<coracle_host::DirectoryLock>,
 }
 
 /// A server on the LAN answers in milliseconds.
@@ -268,8 +268,11 @@ impl Node {
 
     async fn open(mut config: NodeConfig) -> Result<Node, anyhow::Error> {
         restart::take_over_ports(&config.run_dir).await;
-        // Otherwise a node that cannot run pods would create a cluster, or join one.
-        Network::check_host().await?;
+        let is_new = !ClusterConfig::exists(&config.data_dir);
+        if is_new {
+            // Otherwise a node that cannot run pods would create a cluster, or join one.
+            Network::check_host().await?;
+        }
         if config
             .join
             .as_ref()
@@ -280,7 +283,7 @@ impl Node {
         // Pods read some of the files that the node makes.
         nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
         let mut addresses = Addresses::follow(config.advertise).await?;
-        if !ClusterConfig::exists(&config.data_dir) {
+        if is_new {
             check_first_start(&config, &mut addresses).await?;
         }
         data_dir::private_directory::make_private(&config.data_dir)?;
@@ -316,13 +319,13 @@ impl Node {
             clock: clock::ClockSync::start(&membership.mesh),
             started_ms: coracle_object::clock::steady_ms(),
             _lock: membership.lock.clone(),
-            _run_lock: coracle_host::lock_directory(&config.run_dir).ok(),
+            run_lock: coracle_host::lock_directory(&config.run_dir).ok(),
         };
 
         // A server may wait for a quorum that has moved to another generation.
         let (mesh, data_dir) = (node.mesh.clone(), node.data_dir.clone());
         let started = tokio::select! {
-            started = node.start_parts(config, membership) => started,
+            started = node.start_parts(config, membership, is_new) => started,
             ended = transition::await_order(&mesh, &data_dir) => Err(ended),
         };
         coracle_connections::reserved::release_unused();
@@ -339,6 +342,7 @@ impl Node {
         &mut self,
         config: NodeConfig,
         membership: ClusterMembership,
+        has_checked_host: bool,
     ) -> Result<(), anyhow::Error> {
         self.run_until_stop(
             "late duties",
@@ -363,14 +367,24 @@ impl Node {
             config.mesh_listen,
         );
         self.run_until_stop("addresses", following);
+
+        // A copy of a card has no saved lists, and traffic needs neither peers nor the cluster time.
+        let cluster = &membership.cluster_config;
+        let traffic = match cluster.role {
+            Role::Server => Some(self.resume_traffic(&config, cluster).await?),
+            Role::Agent | Role::Witness => None,
+        };
+        if !has_checked_host {
+            Network::check_host().await?;
+        }
         self.rule_out_clone().await?;
         upgrade::check_peers(&config.data_dir, &self.mesh).await?;
         self.clock.synchronise_once().await;
         self.run_until_stop("clock", self.clock.clone().run());
-        match membership.cluster_config.role {
-            Role::Server => self.start_server(config, membership).await,
-            Role::Agent => self.start_agent(config, membership).await,
-            Role::Witness => anyhow::bail!(
+        match (traffic, membership.cluster_config.role) {
+            (Some(traffic), _) => self.start_server(config, membership, traffic).await,
+            (None, Role::Agent) => self.start_agent(config, membership).await,
+            (None, _) => anyhow::bail!(
                 "this directory belongs to a witness; start it with `coracle witness`"
             ),
         }

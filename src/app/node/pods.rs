@@ -1,7 +1,6 @@
 //! Starts the pod runtime, on servers and agents.
 
 use super::network::addresses::Addresses;
-use super::network::ingress::IngressClients;
 use super::network::overlay;
 use super::network::pod_networks::PodNetworks;
 use super::network::traffic::PodTraffic;
@@ -28,8 +27,8 @@ use tokio::sync::mpsc;
 pub struct PodRuntime {
     executable: PathBuf,
     kubelet_dir: PathBuf,
-    ranges: PodNetworks,
-    services: PodCidr,
+    pub ranges: PodNetworks,
+    pub services: PodCidr,
     runtime: Arc<Runtime>,
     events: mpsc::Receiver<RuntimeEvent>,
     pub network: Arc<Network>,
@@ -45,28 +44,42 @@ pub struct KubeletOptions {
     pub annotations: BTreeMap<String, String>,
     /// Set once the kubelet has started.
     pub local_kubelet: LocalKubelet,
-    /// The ingress's API clients; `None`: this node may not run one.
-    pub ingress: Option<IngressClients>,
+}
+
+/// Records what this node sets up on its host, and opens the network of its pods.
+pub async fn open_network(
+    config: &NodeConfig,
+    ranges: PodNetworks,
+    services: PodCidr,
+) -> Result<Arc<Network>, anyhow::Error> {
+    let record = config.host_record(ranges);
+    // Only after locking the directory: a second node must not overwrite the first one's record.
+    record.write(&config.data_dir)?;
+    let network = Network::open(record.network).await?;
+    network.route_services(services).await?;
+    Ok(network)
 }
 
 impl PodRuntime {
+    /// `network` is the result of an earlier [`open_network`].
     pub async fn open(
         config: &NodeConfig,
         ranges: PodNetworks,
         services: PodCidr,
+        network: Option<Arc<Network>>,
     ) -> Result<PodRuntime, anyhow::Error> {
+        let network = match network {
+            Some(network) => network,
+            None => open_network(config, ranges, services).await?,
+        };
         let executable =
             std::env::current_exe().context("cannot find this program's executable")?;
         let record = config.host_record(ranges);
-        // Only after locking the directory: a second node must not overwrite the first one's record.
-        record.write(&config.data_dir)?;
         if let Err(error) = coracle_relocation::location::record(&config.data_dir) {
             tracing::warn!("a move of the data directory may go unnoticed: {error}");
         }
         let (runtime, events) =
             Runtime::open(record.runtime(&config.data_dir, executable.clone())).await?;
-        let network = Network::open(record.network.clone()).await?;
-        network.route_services(services).await?;
         Ok(PodRuntime {
             executable,
             kubelet_dir: record.kubelet_dir(&config.data_dir),

@@ -14,6 +14,7 @@ use super::membership::server_discovery;
 use super::membership::token_revocation::TokenRevocation;
 use super::network::pod_networks;
 use super::network::pod_networks::PodNetworks;
+use super::network::server_traffic::ServerTraffic;
 use super::pki::kubeconfig;
 use super::pki::{self, ApiCertificate, CertificatesApi};
 use super::pods::{KubeletOptions, PodRuntime};
@@ -51,6 +52,7 @@ impl Node {
         &mut self,
         config: NodeConfig,
         membership: ClusterMembership,
+        mut traffic: ServerTraffic,
     ) -> Result<(), anyhow::Error> {
         let authority = membership
             .authority
@@ -58,7 +60,10 @@ impl Node {
             .context("the cluster's authority is missing on this server")?;
         // Raft may wait for the other servers, which refuse an expired certificate.
         let renewal = self.renew_own_certificate(&membership, &authority);
-        let raft = self.open_raft(&config, &membership).await?;
+        let raft = tokio::select! {
+            raft = self.open_raft(&config, &membership) => raft?,
+            Err(error) = traffic.meet_deadline() => return Err(error),
+        };
         if let Err(refusal) = super::upgrade::start_server(&config, &raft.store).await {
             raft.close().await;
             return Err(refusal);
@@ -131,14 +136,8 @@ impl Node {
         if can_write_alone {
             create_default_objects(&api).await?;
         }
-        let client = |name: &str, groups: &[&str]| {
-            let groups = [groups, &[coracle_api::AUTHENTICATED]].concat();
-            Client::new(api.in_process_transport(User {
-                name: name.to_owned(),
-                groups: groups.into_iter().map(str::to_owned).collect(),
-                ..User::default()
-            }))
-        };
+        let client =
+            |name: &str, groups: &[&str]| Client::new(api.in_process_transport(user(name, groups)));
         let masters = client("system:coracle", &["system:masters"]);
         let _ = reader.set(masters.clone());
         super::membership::cluster_seed::store_tokens(&config.data_dir, &masters).await?;
@@ -210,21 +209,13 @@ impl Node {
             mesh: mesh.clone(),
         }));
 
-        let runtime = PodRuntime::open(&config, ranges, services).await?;
+        let runtime = PodRuntime::open(&config, ranges, services, traffic.network()).await?;
         let pods_listener = runtime.route_api_service(&config, port).await?;
         mesh.serve(
             Service::Leases,
             Arc::new(LeaderHandler::new(&api, &control)),
         );
         mesh.serve(Service::Kubelet, Arc::new(KubeletHandler(own.clone())));
-        let node = User {
-            name: format!("system:node:{}", config.node_name),
-            groups: vec![
-                "system:nodes".to_owned(),
-                coracle_api::AUTHENTICATED.to_owned(),
-            ],
-            ..User::default()
-        };
         // Also when disabled: it may have been enabled before.
         let takes_ingress = config.ingress.is_some().to_string();
         let api_address = config
@@ -239,13 +230,14 @@ impl Node {
             ),
         ]);
         // The kubelet reads this server's own state, so pods start without a quorum.
+        let node = node_user(&config.node_name);
         let own_state = Client::new(api.in_process_transport(node)).with_cached_reads();
         let own_state = own_state.with_agent("kubelet");
         self.run(
             "dialling absent nodes",
             dial_absent_nodes(mesh.clone(), own_state.clone(), self.stop.child_token()),
         );
-        let mut role = KubeletOptions {
+        let role = KubeletOptions {
             client: own_state,
             is_server: true,
             history: history.clone(),
@@ -253,10 +245,6 @@ impl Node {
             heartbeat: coracle_kubelet::Heartbeat::default(),
             annotations,
             local_kubelet: own,
-            ingress: Some(crate::network::ingress::IngressClients {
-                proxy: client("system:ingress", &[]),
-                admin: client("system:coracle:ingress", &["system:masters"]),
-            }),
         };
         let servers: Arc<dyn Fn() -> Vec<MemberAddresses> + Send + Sync> = {
             let (control, mesh) = (control.clone(), mesh.clone());
@@ -294,7 +282,10 @@ impl Node {
             ),
         );
 
-        let traffic = self.start_traffic(&config, &runtime, &mut role).await?;
+        let source = (raft.store.clone(), masters.clone());
+        let traffic = self
+            .start_server_traffic(&config, &runtime, traffic, &api, source)
+            .await?;
 
         // After a restart all operators list their objects at once, which would hold up the start of the traffic.
         // Their connections have waited in the listener's queue.
@@ -399,6 +390,20 @@ impl Node {
         self.run_until_stop("releases", site.run());
         Ok(())
     }
+}
+
+/// A part of this server, as a user of its API.
+pub(super) fn user(name: &str, groups: &[&str]) -> User {
+    let groups = [groups, &[coracle_api::AUTHENTICATED]].concat();
+    User {
+        name: name.to_owned(),
+        groups: groups.into_iter().map(str::to_owned).collect(),
+        ..User::default()
+    }
+}
+
+pub(super) fn node_user(node: &str) -> User {
+    user(&format!("system:node:{node}"), &["system:nodes"])
 }
 
 /// What a snapshot is made of, and the directory for scheduled ones.

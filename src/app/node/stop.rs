@@ -1,5 +1,7 @@
 //! Stops a node. Traffic stops last, so that visitors and pods do not wait while the store closes.
 
+use super::network::saved_lists::SavedLists;
+use super::network::server_traffic::leave_lists;
 use super::restart::{HOLD_AFTER_EXIT, NextStart, PortHold};
 use super::{Node, data_dir};
 use coracle_connections::reserved::Protocol;
@@ -54,6 +56,7 @@ pub(crate) struct Traffic {
     pub proxy: Option<Arc<Proxy>>,
     /// Set once the node has its nftables table.
     pub port_hold: Option<PortHold>,
+    pub lists: Option<SavedLists>,
 }
 
 impl Node {
@@ -114,6 +117,9 @@ impl Node {
             hold.hold(HOLD_AFTER_EXIT, |_| true).await;
         }
         traffic.dns.stop().await;
+        if let Some(lists) = &traffic.lists {
+            leave_lists(lists, next_start, !traffic.ingress_ports.is_empty());
+        }
     }
 
     /// In the reverse order of their start.

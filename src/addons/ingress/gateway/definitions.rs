@@ -12,8 +12,8 @@ use futures::future::ready;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use http::Method;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +42,12 @@ pub fn watch(client: &Client, scope: Scope) -> BoxStream<'static, Event<Value>> 
 
 /// Returns when the kind Gateway exists.
 pub async fn wait(client: &Client, when_absent: impl Fn()) {
+    // The previous process has got past this.
+    let metadata_only = client.clone().with_metadata_only();
+    if metadata_only.has_inherited(DEFINITIONS) {
+        return;
+    }
+
     let mut events = watch(client, Scope::named(&Kind::Gateway.definition()));
     while let Some(event) = events.next().await {
         match event {
@@ -119,9 +125,10 @@ impl Version {
 }
 
 /// Where the objects of a definition are.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Collection {
     /// `None`: another controller's policy.
+    #[serde(skip)]
     pub kind: Option<Kind>,
     pub kind_name: String,
     /// Such as `/apis/GROUP/VERSION`.
@@ -148,32 +155,68 @@ impl Collection {
 /// An event of a definition's objects. `None`: they need no watch.
 pub type Update = Option<(Arc<Collection>, Event<Value>)>;
 
-/// Waits until the definition is established, and then follows its objects.
-pub fn watch_objects(client: &Client, name: String) -> BoxStream<'static, Update> {
-    let client = client.clone();
-    let mut versions = informer_at(&client, DEFINITIONS.to_owned(), Scope::named(&name))
-        .filter_map(|event| {
-            ready(match event {
-                Event::Restarted(mut all) => all.pop(),
-                Event::Applied(definition) => Some(definition),
-                Event::Deleted(_) => None,
-            })
-        });
+/// Waits until the definition is established, and then follows its objects. In place of the large definition, only its
+/// collection is saved, under its `revision`.
+pub fn watch_objects(client: &Client, name: String, revision: &str) -> BoxStream<'static, Update> {
+    let mut saved = client.saved_list(format!("{DEFINITIONS}/{name}/{revision}"));
+    let inherited = saved.as_mut().and_then(|list| list.take_inherited()?.pop());
+    let collections = match inherited.and_then(|json| serde_json::from_slice(&json).ok()) {
+        Some(collection) => stream::iter([Found::Established(collection)]).boxed(),
+        None => find_collection(client.clone(), name.clone()),
+    };
 
+    let client = client.clone();
+    // The end of the stream would drop the saved collection.
+    let collections = collections.chain(stream::pending());
+    let updates = collections.flat_map(move |found| {
+        let Found::Established(collection) = found else {
+            return stream::once(ready(None)).boxed();
+        };
+        if let Some(saved) = &mut saved {
+            let json = json!(collection).to_string().into_bytes();
+            saved.record("", Event::Restarted(vec![json]));
+        }
+
+        match collection {
+            Some(collection) => {
+                let kind = own_kind(&name);
+                follow(client.clone(), Arc::new(Collection { kind, ..collection }))
+            }
+            None => stream::once(ready(None)).boxed(),
+        }
+    });
+    updates.boxed()
+}
+
+enum Found {
+    NotEstablished,
+    /// With the result of [`Collection::of`].
+    Established(Option<Collection>),
+}
+
+/// Ends when the definition is established.
+fn find_collection(client: Client, name: String) -> BoxStream<'static, Found> {
     let opening = async move {
+        client.catch_up().await;
+        let client = client.with_saver(None);
+        let mut versions = informer_at(&client, DEFINITIONS.to_owned(), Scope::named(&name))
+            .filter_map(|event| {
+                ready(match event {
+                    Event::Restarted(mut all) => all.pop(),
+                    Event::Applied(definition) => Some(definition),
+                    Event::Deleted(_) => None,
+                })
+            });
+
         let first = versions.next().await.filter(Definition::is_established);
-        let meanwhile = stream::iter(first.is_none().then_some(None));
+        let meanwhile = stream::iter(first.is_none().then_some(Found::NotEstablished));
         let established = async move {
             let mut all = stream::iter(first)
                 .chain(versions)
                 .filter(|own| ready(own.is_established()));
-            let collection = all.next().await.and_then(|own| Collection::of(&name, own));
-            match collection {
-                Some(collection) => follow(client, Arc::new(collection)),
-                None => stream::once(ready(None)).boxed(),
-            }
+            Found::Established(all.next().await.and_then(|own| Collection::of(&name, own)))
         };
-        meanwhile.chain(established.flatten_stream())
+        meanwhile.chain(established.into_stream())
     };
     opening.flatten_stream().boxed()
 }

@@ -169,8 +169,9 @@ impl Objects {
 
         for (Name { name, .. }, revision) in current {
             self.defined.entry(name.clone()).or_insert_with(|| {
-                let (updates, watch) =
-                    abortable(definitions::watch_objects(&self.client, name.clone()));
+                let version = format!("{}/{}", revision.uid, revision.generation);
+                let updates = definitions::watch_objects(&self.client, name.clone(), &version);
+                let (updates, watch) = abortable(updates);
                 let name = name.clone();
                 self.updates
                     .push(updates.map(move |update| (name.clone(), update)).boxed());

@@ -3,6 +3,7 @@
 use crate::{Node, NodeConfig};
 use coracle_api::server::bootstrap::{DNS_PORT, dns_address};
 use coracle_client::back_off::BackOff;
+use coracle_client::informer::{Event, SavedList};
 use coracle_client::{Client, ClientError};
 use coracle_containment::{DedicatedThreads, Work};
 use coracle_dns_rules::{HostTable, NAME, NAMESPACE, Rules};
@@ -20,6 +21,8 @@ use tokio::sync::{oneshot, watch};
 
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MAX: Duration = Duration::from_mins(5);
+/// The key of the saved list that has the ConfigMap, or `null`.
+pub(super) const SAVED_RULES: &str = "dns-rules";
 
 impl Node {
     pub(crate) async fn start_dns(
@@ -84,9 +87,18 @@ impl Node {
         let (sender, kubelet) = oneshot::channel::<Kubelet>();
         // Works without a quorum, and from an agent's replica without any server.
         let client = client.with_cached_reads();
+        let mut saved = client.saved_list(SAVED_RULES.to_owned());
+        let inherited = saved.as_mut().and_then(|list| list.take_inherited()?.pop());
+        let inherited = inherited.and_then(|json| serde_json::from_slice::<Value>(&json).ok());
+        let has_rules = inherited.is_some();
+        if let Some(config_map) = inherited {
+            lan.set_rules(coracle_dns_rules::read(&config_map).rules);
+        }
+
         self.run_until_stop("DNS rules", async move {
-            let mut loaded = load_rules(&client, &lan).await.ok();
-            if loaded.is_none() {
+            client.catch_up().await;
+            let mut loaded = load_rules(&client, &mut saved, &lan).await.ok();
+            if loaded.is_none() && !has_rules {
                 lan.set_rules(Rules::default());
             }
 
@@ -99,7 +111,7 @@ impl Node {
                 .await
                 .is_ok()
             {
-                match load_rules(&client, &lan).await {
+                match load_rules(&client, &mut saved, &lan).await {
                     Ok(version) => loaded = Some(version),
                     Err(error) => {
                         tracing::warn!("cannot read {NAME}, so DNS keeps its rules: {error}");
@@ -141,12 +153,22 @@ fn node_table(own_name: &str, own_address: IpAddr, others: &[RemoteNode]) -> Hos
 }
 
 /// Returns the ConfigMap's version, or `None` if it does not exist.
-async fn load_rules(client: &Client, lan: &LanNames) -> Result<Option<String>, ClientError> {
+async fn load_rules(
+    client: &Client,
+    saved: &mut Option<Box<dyn SavedList>>,
+    lan: &LanNames,
+) -> Result<Option<String>, ClientError> {
     let path = coracle_dns_rules::path(NAME);
     let config_map = match client.send_value(http::Method::GET, &path, None).await {
         Err(error) if error.is_not_found() => Value::Null,
         answer => answer?,
     };
+
+    let version = text(&config_map, "/metadata/resourceVersion");
+    if let Some(saved) = saved {
+        let json = config_map.to_string().into_bytes();
+        saved.record(version, Event::Restarted(vec![json]));
+    }
 
     let reading = coracle_dns_rules::read(&config_map);
     if let Some(issue) = reading.issues.first() {
@@ -154,6 +176,5 @@ async fn load_rules(client: &Client, lan: &LanNames) -> Result<Option<String>, C
     }
     lan.set_rules(reading.rules);
 
-    let version = text(&config_map, "/metadata/resourceVersion");
     Ok((!version.is_empty()).then(|| version.to_owned()))
 }

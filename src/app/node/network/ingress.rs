@@ -3,6 +3,7 @@
 use crate::{Node, NodeConfig};
 use anyhow::Context;
 use coracle_client::Client;
+use coracle_client::informer::ListSaver;
 use coracle_containment::{DedicatedThreads, Work};
 use coracle_ingress::service::{self, AddressChoice, Departure};
 use coracle_ingress::{Deps, ListenPort};
@@ -10,6 +11,7 @@ use coracle_network::Network;
 use coracle_network::catalog::Catalog;
 use ipnet::IpNet;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// The ingress's listening addresses.
@@ -33,6 +35,7 @@ pub struct IngressClients {
     /// For its Service, its class and the settings for TLS to backends.
     /// The proxy's role does not have those rights.
     pub admin: Client,
+    pub saver: Arc<dyn ListSaver>,
 }
 
 impl Node {
@@ -69,6 +72,7 @@ impl Node {
             trials: self.traffic.route_trials.clone(),
             stop_serving: self.traffic.ingress.stop.clone(),
             client: clients.proxy,
+            saver: clients.saver,
             catalog: catalog.clone(),
             http: open(settings.listeners.http)?,
             https: open(settings.listeners.https)?,

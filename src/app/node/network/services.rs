@@ -24,14 +24,8 @@ use tokio_util::sync::CancellationToken;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Starts the catalog for this node's proxy, DNS and ingress, and the monitor of those `nodes` that it names.
-    pub(crate) fn start_catalog(
-        &mut self,
-        client: &Client,
-        node: &str,
-        overlay: Mode,
-        nodes: Option<watch::Receiver<Vec<RemoteNode>>>,
-    ) -> Catalog {
+    /// Starts the catalog for this node's proxy, DNS and ingress.
+    pub(crate) fn start_catalog(&mut self, client: &Client, overlay: Mode) -> Catalog {
         let (catalog, keeping) = Catalog::new(
             client.clone(),
             self.outages.subscribe(),
@@ -40,9 +34,16 @@ impl Node {
         );
         let catalog = catalog.with_serving_mode(self.serving_mode.subscribe());
         self.run_unpaused("Service catalog", keeping);
-        let Some(nodes) = nodes else {
-            return catalog;
-        };
+        catalog
+    }
+
+    /// Starts the monitor of those `nodes` that the catalog names. Its probes are this process's heartbeats.
+    pub(crate) fn start_monitor(
+        &mut self,
+        catalog: &Catalog,
+        node: &str,
+        nodes: watch::Receiver<Vec<RemoteNode>>,
+    ) {
         let monitor = Monitor {
             mesh: self.mesh.clone(),
             node: node.to_owned(),
@@ -53,7 +54,6 @@ impl Node {
             presence: self.presence.clone(),
         };
         self.run_until_stop("reachability of nodes", monitor.run());
-        catalog
     }
 
     /// Starts forwarding packets for Services.

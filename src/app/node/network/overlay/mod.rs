@@ -5,6 +5,7 @@ mod status_socket;
 
 pub use nodes::place;
 pub use status_socket::read_report;
+pub(crate) use status_socket::socket_inode;
 
 use crate::{ClusterRanges, Node, NodeConfig};
 use coracle_client::Client;

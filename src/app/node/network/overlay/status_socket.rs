@@ -6,6 +6,7 @@ use anyhow::Context;
 use coracle_connections::private_socket;
 use coracle_network::overlay::{Overlay, Report};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -36,6 +37,11 @@ pub fn serve(
             let _ = timeout(SEND_TIMEOUT, reader.write_all(&report)).await;
         }
     })
+}
+
+/// Differs for each process that has started the overlay here.
+pub fn socket_inode(run_dir: &Path) -> io::Result<u64> {
+    Ok(run_dir.join(SOCKET).metadata()?.ino())
 }
 
 /// Reads the status from the node with this run directory.
