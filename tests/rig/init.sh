@@ -25,6 +25,6 @@ while :; do
   echo $! > /run/node.pid
   wait $!
   echo "init: exit code $?" >&2
-  rm /run/planned-restart 2> /dev/null || sleep 2
+  rm /run/planned-restart 2> /dev/null || sleep 0.5
 done &
 read -r
