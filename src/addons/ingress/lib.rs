@@ -74,6 +74,7 @@ use coracle_ingress_rules::gateway::rule::GatewayPort;
 use coracle_network::catalog::Catalog;
 use coracle_node_health::path_checks::offer;
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use saved_failures::SavedFailures;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -170,11 +171,13 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
         )
     };
     let watching = async {
-        let current =
-            async { tokio::join!(catch_up::wait(&client), parts.catalog.wait_complete()) };
+        let is_resumed = catch_up::is_resumed(&client);
+        let quorum_if = |is_due: bool| OptionFuture::from(is_due.then(|| catch_up::wait(&client)));
+        let current = async { tokio::join!(quorum_if(!is_resumed), parts.catalog.wait_complete()) };
         ends.run_until_cancelled(current).await;
         let follow_gateways = || ends.run_until_cancelled(gateways.run()).map(drop);
         tokio::join!(
+            ends.run_until_cancelled(quorum_if(is_resumed)),
             Work::restarting_part("ingress controller", &ends, start),
             Work::restarting_part("gateway controller", &ends, follow_gateways),
         );

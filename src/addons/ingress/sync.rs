@@ -1,5 +1,6 @@
 //! Watches the API objects that the ingress needs, and updates routes, certificates and status.
 
+use super::catch_up::QUORUM_TIMEOUT;
 use super::certificates::{self, Resolver, SecretName};
 use super::guards::Users;
 use super::named_objects::{NamedObjects, ObjectReference};
@@ -95,7 +96,7 @@ pub async fn run(
     let mut nodes = informer_at::<ListedNode>(&unsaved, at("/api/v1/nodes"), all());
     let mut state = ClusterState::default();
     gateways.mark_changed();
-    let mut completed_at = None;
+    let mut deadline = None;
     let mut due: Option<Instant> = None;
     loop {
         let settled = async {
@@ -125,14 +126,12 @@ pub async fn run(
                     }
                     state.publish_certificates(&client, &mut tls_secrets, &certificates);
 
-                    // While the store is closed, what is missing has had no chance to arrive.
-                    let is_late = client.has_caught_up()
-                        && completed_at.get_or_insert_with(Instant::now).elapsed() >= START_TIMEOUT;
+                    let deadline = *deadline.get_or_insert_with(|| start_deadline(&client));
                     let has_secrets = passwords.is_synced() && tls_secrets.is_synced();
-                    if has_secrets && state.gateways.is_some() || is_late {
+                    if has_secrets && state.gateways.is_some() || Instant::now() >= deadline {
                         has_routes.cancel();
-                    } else {
-                        due = Some(Instant::now() + BATCH_DELAY);
+                    } else if !has_routes.is_cancelled() {
+                        due = Some(deadline);
                     }
                 }
                 state.update_status(&client, &mut status).await;
@@ -147,6 +146,16 @@ pub async fn run(
         }
         due.get_or_insert(Instant::now() + BATCH_DELAY);
     }
+}
+
+/// When the ingress serves without what is still missing. A store that is closed or behind may need a quorum to deliver it.
+fn start_deadline(client: &Client) -> Instant {
+    let timeout = if client.has_caught_up() {
+        START_TIMEOUT
+    } else {
+        QUORUM_TIMEOUT
+    };
+    Instant::now() + timeout
 }
 
 fn name_of(object: &Value) -> (String, String) {
