@@ -372,13 +372,25 @@ fn serves_without_the_store() {
     let api = SocketAddr::from((Ipv4Addr::LOCALHOST, node.port));
     assert!(TcpStream::connect(api).is_err(), "the store has opened");
 
+    // A process without its store does not renew the rules.
+    std::thread::sleep(Duration::from_secs(15));
+    node.kill_hard();
+    node.up_unready();
+    assert!(eventually(|| node
+        .log()
+        .contains("the saved rules may be outdated")));
+    assert!(TcpStream::connect((Ipv4Addr::LOCALHOST, http)).is_err());
+
     node.kill_hard();
     std::fs::remove_file(&lock).unwrap();
     node.up();
     kubectl(&node, "delete ingress shop");
     assert!(answers("me:new", "404"));
 
+    let lists = run_dir.join("traffic-lists");
+    assert!(lists.exists());
     node.stop();
+    assert!(!lists.exists(), "the Secrets have outlasted the node");
     node.reset();
     run(Command::new("umount").arg("--lazy").arg(&run_dir));
 }

@@ -68,6 +68,8 @@ pub use membership::removal::{Revocations, SnapshotAccess};
 pub use membership::server_name::ServerName;
 pub use network::ingress::{IngressListeners, IngressSettings};
 pub use network::ranges::{ClusterRanges, RequestedRanges};
+pub use network::saved_lists::SavedListsGuard;
+pub use network::server_traffic::SlowStore;
 pub use pki::kubeconfig::portable as portable_kubeconfig;
 pub use restart::NextStart;
 pub use witness::{Witness, WitnessConfig};
@@ -260,7 +262,7 @@ impl Node {
     /// # Errors
     /// Says which part could not start and why: a port in use, a data directory used by another node, a missing `nft`,
     /// an invalid token. Parts that were already started are stopped. Without `nft`, nothing is created.
-    /// After [`generation::GenerationChanged`], start a new process.
+    /// After [`generation::GenerationChanged`] or [`SlowStore`], start a new process.
     pub fn start(config: NodeConfig) -> LocalBoxFuture<'static, Result<Node, anyhow::Error>> {
         // Without the box, the caller's crate would compile the futures of all parts again.
         Box::pin(Node::open(config))

@@ -282,7 +282,7 @@ impl Node {
             ),
         );
 
-        let source = (raft.store.clone(), masters.clone());
+        let source = (&raft, masters.clone());
         let traffic = self
             .start_server_traffic(&config, &runtime, traffic, &api, source)
             .await?;

@@ -8,7 +8,7 @@ use coracle_connections::reserved::Protocol;
 use coracle_network::dns::PREFERRED_PORT;
 use coracle_network::services::Proxy;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -63,6 +63,9 @@ impl Node {
     /// Stops all parts and closes the store. Containers keep running, and clients are refused from now on.
     pub async fn stop(mut self) {
         self.traffic.port_hold = None;
+        if let Some(lists) = &self.traffic.lists {
+            lists.discard();
+        }
 
         // The store comes first, because the power may be about to fail.
         let syncing = self.sync_images();
@@ -86,6 +89,7 @@ impl Node {
             departure.leave().await;
         }
         let traffic = std::mem::take(&mut self.traffic);
+        let began = Instant::now();
 
         if let Some(hold) = &traffic.port_hold {
             let is_traffic = |port| port == PREFERRED_PORT || traffic.ingress_ports.contains(&port);
@@ -118,7 +122,7 @@ impl Node {
         }
         traffic.dns.stop().await;
         if let Some(lists) = &traffic.lists {
-            leave_lists(lists, next_start, !traffic.ingress_ports.is_empty());
+            leave_lists(lists, began.elapsed());
         }
     }
 

@@ -67,7 +67,8 @@ pub use membership::member::{LocalMember, Member};
 pub use membership::voter_selection::REPLACE_AFTER;
 pub use migration::{database_directory, is_marked_for_migration, mark_for_migration};
 pub use offline::{
-    RecoveryResult, abandon, build, export_state, is_retired, lock_store, read_stopped, recover,
+    RecoveryResult, abandon, build, export_state, is_rejoining, is_retired, lock_store,
+    read_stopped, recover,
 };
 pub use open::Raft;
 pub use repair::scrub::StoreScrub;

@@ -50,6 +50,11 @@ pub fn is_retired(dir: &Path) -> std::io::Result<bool> {
     RETIRED.is_set(&StdDisk, dir)
 }
 
+/// Whether the member of the store in `dir` has lost data, and waits for it at its start.
+pub fn is_rejoining(dir: &Path) -> std::io::Result<bool> {
+    REJOIN.is_set(&StdDisk, dir)
+}
+
 fn open_error(dir: &Path) -> impl Fn(&dyn Display) -> OpenError + '_ {
     |cause| OpenError::Open {
         path: dir.display().to_string(),

@@ -140,6 +140,8 @@ fn returns_with_current_guards(lab: &mut Lab, absent: usize, worker: usize) {
     let annotate = ["annotate", "--overwrite", "ingress/web", guard];
     assert!(eventually(|| lab.nodes[worker].kubectl(&annotate).ok));
     lab.partition(&[absent], &[1 - absent, worker]);
+    // After a shorter absence, a server whose run directory is a tmpfs goes on with its rules.
+    std::thread::sleep(Duration::from_secs(15));
     lab.nodes[absent].up_unready();
 
     let address = SocketAddr::from((lab.address(absent), 8080));

@@ -10,7 +10,7 @@ use super::saved_lists::{Header, SavedLists};
 use super::traffic::PodTraffic;
 use crate::pods::{PodRuntime, open_network};
 use crate::server::{node_user, user};
-use crate::{ClusterConfig, ClusterRanges, NextStart, Node, NodeConfig};
+use crate::{ClusterConfig, ClusterRanges, Node, NodeConfig};
 use axum::body::Body;
 use coracle_api::server::bootstrap::SERVICE_NETWORK;
 use coracle_api::{Api, User};
@@ -18,7 +18,9 @@ use coracle_client::informer::ListSaver;
 use coracle_client::{Client, ClientError, Transport, optional};
 use coracle_host::ticks;
 use coracle_network::{Network, PodCidr};
+use coracle_raft::{MembershipControl, Raft, StoreScrub};
 use coracle_store::Store;
+use coracle_upgrade::node::guard::is_on_trial;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
@@ -31,20 +33,33 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// An ingress that was off for longer waits for a quorum, because a guard may have been added meanwhile.
-const ABSENCE_MAX: Duration = Duration::from_secs(15);
-/// A killed process cannot note its end, so a server with an ingress notes this often that it runs.
-const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// A process resumes with lists that were current this long ago at most, because a guard may have been added meanwhile.
+const LIFETIME_MS: u64 = 15_000;
+/// A killed process cannot note its end, so a server with an ingress renews its lists this often.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The lists serve this long without a store, which could bring new guards.
 const WITHOUT_STORE_MAX: Duration = Duration::from_mins(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(20);
 const QUORUM_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Without them, DNS would fail the cluster's names after a while, or send private names to public resolvers.
-const NEEDED_COLLECTIONS: [&str; 2] = [
+/// Without them, DNS would fail the cluster's names after a while, or send private names to public resolvers, and the
+/// overlay would not know the pods' virtual networks.
+const NEEDED_COLLECTIONS: [&str; 4] = [
     "/api/v1/services",
     "/apis/discovery.k8s.io/v1/endpointslices",
+    "/api/v1/namespaces",
+    "/apis/networking.k8s.io/v1/networkpolicies",
 ];
+/// Without them, the ingress has no routes.
+const INGRESS_COLLECTIONS: [&str; 2] = [
+    "/apis/networking.k8s.io/v1/ingresses",
+    "/apis/networking.k8s.io/v1/ingressclasses",
+];
+
+/// Ends a start that has served the saved lists for too long. The process must start again, and then has none.
+#[derive(Debug, thiserror::Error)]
+#[error("the store takes too long to open, and the previous process's rules may be outdated")]
+pub struct SlowStore;
 
 pub(crate) struct ServerTraffic {
     lists: SavedLists,
@@ -109,10 +124,14 @@ impl ServerTraffic {
 
     fn can_resume(&self, config: &NodeConfig) -> bool {
         let client = self.node_client(config);
-        let has_collections = NEEDED_COLLECTIONS
-            .iter()
-            .all(|collection| client.has_inherited(collection));
-        has_collections && self.lists.has_inherited(super::dns::SAVED_RULES)
+        let has = |collection: &&str| client.has_inherited(collection);
+        let has_lists = NEEDED_COLLECTIONS.iter().all(has)
+            && (config.ingress.is_none() || INGRESS_COLLECTIONS.iter().all(has))
+            && self.lists.has_inherited(super::dns::SAVED_RULES);
+
+        // A member that has lost data may wait for it without a limit.
+        let is_rejoining = coracle_raft::is_rejoining(&config.data_dir.join("store"));
+        has_lists && matches!(is_rejoining, Ok(false))
     }
 }
 
@@ -136,6 +155,7 @@ impl Node {
             deadline: None,
         };
         let Some(ranges) = ranges.filter(|_| traffic.can_resume(config)) else {
+            traffic.lists.start_empty();
             return Ok(traffic);
         };
 
@@ -160,20 +180,16 @@ impl Node {
         runtime: &PodRuntime,
         mut traffic: ServerTraffic,
         api: &Api,
-        (store, client): (Store, Client),
+        (raft, client): (&Raft, Client),
     ) -> Result<PodTraffic, anyhow::Error> {
         traffic.api.send_replace(Some(api.clone()));
         traffic.meet_deadline().await?;
 
         let (lists, has_ingress) = (traffic.lists.clone(), config.ingress.is_some());
+        let (store, control, scrub) = (raft.store.clone(), raft.control(), raft.scrub());
         self.run_until_stop("saved lists", async move {
             catch_up(&lists, store, client).await;
-            if has_ingress {
-                loop {
-                    note_alive(&lists);
-                    ticks::sleep(ALIVE_INTERVAL).await;
-                }
-            }
+            renew(&lists, control, scrub, has_ingress).await;
         });
 
         let (network, ranges, services) = (&runtime.network, runtime.ranges, runtime.services);
@@ -198,8 +214,12 @@ impl Node {
         let mut removed = self.mesh.refused_as_removed();
         let owner = owner.filter(|_| !*removed.borrow());
         let lists = SavedLists::take_over(&config.run_dir, self.stop.clone(), |header| {
-            check(header, owner, config.ingress.is_some(), uptime_ms())
+            check(header, owner, uptime_ms())
         });
+        // A rollback may bring a release that would never remove the file.
+        if is_on_trial(&config.data_dir) {
+            lists.discard();
+        }
 
         self.traffic.lists = Some(lists.clone());
         let outdated = lists.clone();
@@ -258,45 +278,54 @@ impl Node {
     }
 }
 
-/// Call it when the process has stopped serving.
-pub(crate) fn leave_lists(lists: &SavedLists, next_start: NextStart, has_ingress: bool) {
-    if next_start == NextStart::Never {
-        lists.discard();
-    } else if has_ingress && lists.caught_up().is_cancelled() {
-        note_alive(lists);
-    }
+/// Call it when the process has stopped serving. Its stop does not count as an absence.
+pub(crate) fn leave_lists(lists: &SavedLists, stop_time: Duration) {
+    let stop_ms = stop_time.as_millis() as u64;
+    lists.update_header(|header| header.expires_ms = header.expires_ms.saturating_add(stop_ms));
 }
 
-/// Whether a process may serve the lists with this header. Only the ingress ever waits for a quorum, so only it limits their age.
-fn check(
-    header: Header,
-    owner: Option<u64>,
-    has_ingress: bool,
-    now_ms: u64,
-) -> Result<(), &'static str> {
+/// Returns the header with which a process may resume. It always expires, so that a crash loop cannot inherit for ever.
+fn check(header: Header, owner: Option<u64>, now_ms: Option<u64>) -> Result<Header, &'static str> {
     if owner != Some(header.owner) {
         return Err("the saved rules are not those of this node's last process");
     }
 
-    let absence = now_ms.checked_sub(header.alive_ms);
-    let is_recent = absence.is_some_and(|ms| Duration::from_millis(ms) <= ABSENCE_MAX);
-    if has_ingress && (header.alive_ms == 0 || !is_recent) {
-        return Err("the ingress was off, and its saved rules may be outdated");
+    let now_ms = now_ms.filter(|now_ms| *now_ms < header.expires_ms);
+    let now_ms = now_ms.ok_or("the saved rules may be outdated")?;
+    Ok(Header {
+        expires_ms: header.expires_ms.min(now_ms + LIFETIME_MS),
+        ..header
+    })
+}
+
+/// Extends the lists' lifetime while a leader confirms that the store is current. Without an ingress they have no
+/// guards, so one confirmation lasts until the next process takes them over.
+async fn renew(
+    lists: &SavedLists,
+    control: MembershipControl,
+    store: StoreScrub,
+    has_ingress: bool,
+) {
+    loop {
+        if let Some(now_ms) = uptime_ms()
+            && control.read_index().await.is_ok()
+            && store.failure().is_none()
+        {
+            if !has_ingress {
+                return lists.update_header(|header| header.expires_ms = u64::MAX);
+            }
+            lists.update_header(|header| header.expires_ms = now_ms + LIFETIME_MS);
+        }
+        ticks::sleep(RENEWAL_INTERVAL).await;
     }
-    Ok(())
 }
 
-fn note_alive(lists: &SavedLists) {
-    let now_ms = uptime_ms();
-    lists.update_header(|header| header.alive_ms = now_ms);
+fn uptime_ms() -> Option<u64> {
+    let uptime = Uptime::current().ok()?;
+    Some(uptime.uptime_duration().as_millis() as u64)
 }
 
-/// 0 if it is unknown.
-fn uptime_ms() -> u64 {
-    Uptime::current().map_or(0, |uptime| uptime.uptime_duration().as_millis() as u64)
-}
-
-/// Stops the `ingress` if the store takes too long. After the error, the next process waits for the store.
+/// Stops the `ingress` and returns [`SlowStore`] if the store takes too long.
 async fn await_store(
     mut api: watch::Receiver<Option<Api>>,
     lists: SavedLists,
@@ -315,9 +344,8 @@ async fn await_store(
 
     lists.discard();
     ingress.cancel();
-    let why = "the store takes too long to open, and the previous process's rules may be outdated";
-    tracing::error!("the ingress stops: {why}");
-    anyhow::bail!("{why}; the next start waits for the store without them")
+    tracing::error!("the ingress stops: {SlowStore}");
+    Err(SlowStore.into())
 }
 
 /// After a crash, the store lacks the last changes until a leader commits them again.
@@ -358,28 +386,29 @@ mod tests {
         let began = tokio::time::Instant::now();
 
         let waiting = await_store(api.subscribe(), SavedLists::default(), ingress.clone());
-        assert!(waiting.await.is_err() && ingress.is_cancelled());
+        assert!(waiting.await.unwrap_err().is::<SlowStore>() && ingress.is_cancelled());
         assert_eq!(began.elapsed(), WITHOUT_STORE_MAX);
     }
 
     #[test]
-    fn only_own_lists_serve_and_for_an_ingress_only_recent_ones() {
-        for (owner, has_ingress, alive_ms, now_ms, is_used) in [
-            (Some(7), true, 1000, 16_000, true),
-            (Some(7), true, 1000, 16_001, false),
-            (Some(7), true, 0, 1000, false),
-            (Some(7), true, 1000, 0, false),
-            (Some(7), false, 0, 900_000, true),
-            (Some(8), false, 1000, 1000, false),
-            (None, false, 1000, 1000, false),
+    fn only_own_lists_serve_and_a_resume_never_extends_their_lifetime() {
+        for (owner, expires_ms, now_ms, next_expiry) in [
+            (Some(7), 16_000, Some(15_999), Some(16_000)),
+            (Some(7), 16_000, Some(16_000), None),
+            (Some(7), 0, Some(0), None),
+            (Some(7), u64::MAX, Some(900_000), Some(915_000)),
+            (Some(7), u64::MAX, None, None),
+            (Some(8), 16_000, Some(1000), None),
+            (None, 16_000, Some(1000), None),
         ] {
             let header = Header {
                 owner: 7,
-                alive_ms,
+                expires_ms,
                 revision: 1,
             };
-            let checked = check(header, owner, has_ingress, now_ms);
-            assert_eq!(checked.is_ok(), is_used, "{owner:?} {alive_ms} {now_ms}");
+            let checked = check(header, owner, now_ms).ok();
+            let expiry = checked.map(|header| header.expires_ms);
+            assert_eq!(expiry, next_expiry, "{owner:?} {expires_ms} {now_ms:?}");
         }
     }
 }

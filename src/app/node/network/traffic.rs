@@ -62,6 +62,8 @@ impl Node {
             .await?;
         let catalog = self.start_catalog(client, config.overlay.unwrap_or_default());
 
+        // Until they are replaced, the previous process's rules for policies and Services stay in the kernel.
+        let policies = self.start_policies(config, network, overlay, client, &catalog)?;
         let lan = self
             .start_dns(config, network, catalog.clone(), cluster.services)
             .await?;
@@ -70,8 +72,6 @@ impl Node {
         let has_routes = self
             .start_ingress(config, ingress, network, &catalog)
             .await?;
-        // Until they are replaced, the previous process's rules for policies and Services stay in the kernel.
-        let policies = self.start_policies(config, network, overlay, client, &catalog)?;
 
         Ok(PodTraffic {
             catalog,

@@ -292,10 +292,11 @@ impl Informer {
             resource_version: (!self.listed).then(|| "0".to_owned()),
         };
         let collection = &self.collection;
+        let is_saving = self.saved.as_ref().is_some_and(|list| list.is_saving());
         let mut pages = Pages {
             collection,
             sink,
-            copies: self.saved.is_some().then(Vec::new),
+            copies: is_saving.then(Vec::new),
         };
         let listed = self.client.list_into(collection, &params, &mut pages).await;
         let copies = pages.copies;

@@ -24,6 +24,9 @@ pub trait SavedList: Send + Sync {
     /// The JSON of the previous process's objects, at most once.
     fn take_inherited(&mut self) -> Option<Vec<Vec<u8>>>;
 
+    /// Whether [`SavedList::record`] still keeps anything.
+    fn is_saving(&self) -> bool;
+
     /// `version` is the resourceVersion after the event, or empty. A list that cannot be updated is dropped.
     fn record(&mut self, version: &str, event: Event<Vec<u8>>);
 }

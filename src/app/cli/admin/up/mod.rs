@@ -28,7 +28,9 @@ use coracle_node::data_dir::FullDiskStart;
 use coracle_node::data_dir::disk::DataDisk;
 use coracle_node::data_dir::host_record::HostRecord;
 use coracle_node::process::{memory_trim, notify, watchdog};
-use coracle_node::{ClusterConfig, IngressListeners, JoinPlan, NextStart, Node, NodeConfig};
+use coracle_node::{
+    ClusterConfig, IngressListeners, JoinPlan, NextStart, Node, NodeConfig, SavedListsGuard,
+};
 use coracle_profile::Profile;
 use folders::{apply_dirs, folders, seed_file};
 use futures::future::OptionFuture;
@@ -293,6 +295,7 @@ async fn serve(
     full_disk: Option<FullDiskStart>,
     status_file: Option<StatusFile>,
 ) -> Result<StopReason, anyhow::Error> {
+    let saved_lists = SavedListsGuard::new(&config.run_dir);
     // Before the start, so that a signal during the start also stops the node cleanly.
     let mut stop = StopSignals::new()?;
     let hold = PowerHold::new(&config.run_dir);
@@ -355,6 +358,7 @@ async fn serve(
             let _ = notify::notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
             node.stop_pods(shutdown_grace).await;
             node.stop().await;
+            false
         } else {
             tracing::info!("stopping; containers keep running");
             let next_start = match reason {
@@ -365,10 +369,16 @@ async fn serve(
                 node.sync_images().await;
             }
             node.stop_for_restart(next_start).await;
+            next_start == NextStart::Planned
         }
     };
     tokio::select! {
-        () = stopping => ended,
+        is_restart = stopping => {
+            if is_restart && reason.is_some_and(|reason| reason.hands_over_lists(&data_dir)) {
+                saved_lists.keep();
+            }
+            ended
+        }
         // A second signal stops the process immediately.
         () = stop.wait() => {
             tracing::warn!("stopped immediately, without a clean shutdown");

@@ -1,7 +1,7 @@
 //! `coracle-status.txt` beside the configuration file: whether the node has started and joined, or why not. On a boot
 //! partition, any computer can read it.
 //!
-//! A node that cannot start is restarted every two seconds. To spare the SD card, the file is written only when its text
+//! A node that cannot start is restarted within a second. To spare the SD card, the file is written only when its text
 //! changes, and its last line counts the writes since the boot, so that one limit holds for all those processes.
 
 use coracle_node::Node;

@@ -2,9 +2,9 @@
 
 use crate::admin::host;
 use coracle_kubectl::Outcome;
-use coracle_node::NextStart;
 use coracle_node::data_dir::disk::{self, DataDisk};
 use coracle_node::generation::GenerationChanged;
+use coracle_node::{NextStart, SlowStore};
 use coracle_upgrade::node::{Record, guard, is_requested};
 use std::path::Path;
 use std::process::ExitCode;
@@ -24,11 +24,16 @@ pub enum StopReason {
     DiskLost,
     /// A new process moves the node to the cluster's next generation.
     NewGeneration,
+    /// The saved lists have served too long, and a new process waits for the store without them.
+    SlowStore,
 }
 
 impl StopReason {
-    /// Passes on all errors but the one that asks for a new process.
+    /// Passes on all errors but those that ask for a new process.
     pub fn from_error(error: anyhow::Error) -> Result<StopReason, anyhow::Error> {
+        if error.is::<SlowStore>() {
+            return Ok(StopReason::SlowStore);
+        }
         error
             .downcast()
             .map(|GenerationChanged| StopReason::NewGeneration)
@@ -40,9 +45,10 @@ impl StopReason {
             StopReason::Requested if guard::is_on_trial(data_dir) => NextStart::Planned,
             StopReason::Requested => host::next_start().await,
             StopReason::PowerFailure | StopReason::DiskLost => NextStart::Never,
-            StopReason::Upgrade | StopReason::Repair | StopReason::NewGeneration => {
-                NextStart::Planned
-            }
+            StopReason::Upgrade
+            | StopReason::Repair
+            | StopReason::NewGeneration
+            | StopReason::SlowStore => NextStart::Planned,
         }
     }
 
@@ -52,12 +58,19 @@ impl StopReason {
             StopReason::Requested => {
                 next_start != NextStart::Planned || guard::is_on_trial(data_dir)
             }
-            StopReason::Upgrade => {
-                !matches!(Record::read(data_dir), Ok(Some(record)) if !record.is_downgrade())
-            }
+            StopReason::Upgrade => !is_upgrade_to_newer(data_dir),
             StopReason::PowerFailure => true,
-            StopReason::Repair | StopReason::DiskLost | StopReason::NewGeneration => false,
+            StopReason::Repair
+            | StopReason::DiskLost
+            | StopReason::NewGeneration
+            | StopReason::SlowStore => false,
         }
+    }
+
+    /// Whether a planned next process may have the saved lists. An older release would never remove them.
+    pub fn hands_over_lists(self, data_dir: &Path) -> bool {
+        self == StopReason::Requested
+            || self == StopReason::Upgrade && is_upgrade_to_newer(data_dir)
     }
 
     pub fn finish(self, data_dir: &Path) -> Outcome {
@@ -67,8 +80,14 @@ impl StopReason {
             StopReason::Repair => Ok(guard::start_again("to repair the store")),
             StopReason::DiskLost => Ok(guard::start_again("to wait for the data directory's disk")),
             StopReason::NewGeneration => Ok(guard::start_again("in the cluster's new generation")),
+            StopReason::SlowStore => Ok(guard::start_again("to wait for the store")),
         }
     }
+}
+
+/// An unreadable record counts as a downgrade, which is the careful choice.
+fn is_upgrade_to_newer(data_dir: &Path) -> bool {
+    matches!(Record::read(data_dir), Ok(Some(record)) if !record.is_downgrade())
 }
 
 /// Abandons `work` when the disk is lost. A store without its disk cannot be closed, and its log has all acknowledged writes.

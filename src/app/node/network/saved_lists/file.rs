@@ -35,8 +35,8 @@ pub enum Change {
 pub struct Header {
     /// Tells whether the next process may use the lists.
     pub owner: u64,
-    /// The host's uptime when the process was last known to run, or 0.
-    pub alive_ms: u64,
+    /// The host's uptime from which no process may resume with the lists.
+    pub expires_ms: u64,
     /// No list is newer than this revision of the store.
     pub revision: u64,
 }
@@ -95,7 +95,7 @@ impl ListFile {
     }
 
     /// In place, which needs no room for a copy. A kill meanwhile leaves no header.
-    fn rewrite(&mut self, lists: Lists) -> io::Result<()> {
+    pub fn rewrite(&mut self, lists: Lists) -> io::Result<()> {
         let mut bytes = Vec::new();
         for (key, objects) in lists {
             bytes.extend(encode(&key, &Change::Replace(objects))?);
@@ -136,7 +136,7 @@ fn encode_header(header: Header, length: u64, mut checksum: crc32fast::Hasher) -
     let fields = [
         MAGIC,
         header.owner,
-        header.alive_ms,
+        header.expires_ms,
         header.revision,
         length,
     ];
@@ -150,7 +150,7 @@ fn read(file: &File) -> io::Result<(Header, Lists)> {
     let invalid = || io::Error::other("it is damaged, or has another format");
     let mut stored = [[0; 8]; 6];
     file.read_exact_at(stored.as_flattened_mut(), 0)?;
-    let [magic, owner, alive_ms, revision, length, _] = stored.map(u64::from_le_bytes);
+    let [magic, owner, expires_ms, revision, length, _] = stored.map(u64::from_le_bytes);
     if magic != MAGIC || length > longest_log(LISTS_BYTES_MAX) {
         return Err(invalid());
     }
@@ -161,7 +161,7 @@ fn read(file: &File) -> io::Result<(Header, Lists)> {
     checksum.update(&log);
     let header = Header {
         owner,
-        alive_ms,
+        expires_ms,
         revision,
     };
     if encode_header(header, length, checksum) != stored.as_flattened() {
@@ -193,6 +193,7 @@ pub fn apply(lists: &mut Lists, key: String, change: Change) {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
     use std::os::unix::fs::MetadataExt;
 
     fn change() -> impl Strategy<Value = Change> {
@@ -206,12 +207,13 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(64) })]
 
         #[test]
         fn a_file_gives_its_last_state_or_an_error(
             changes in prop::collection::vec(("[xy]", change()), 1..40),
             position: prop::sample::Index,
+            flipped_bits in 1..=u8::MAX,
         ) {
             let directory = tempfile::tempdir().unwrap();
             let path = directory.path().join("lists");
@@ -236,7 +238,7 @@ mod tests {
             let position = position.index(whole.len());
             for damaged_at in [position, position % HEADER_BYTES as usize] {
                 let mut damaged = whole.clone();
-                damaged[damaged_at] ^= 1;
+                damaged[damaged_at] ^= flipped_bits;
                 prop_assert_eq!(read_as(&damaged), None);
             }
             prop_assert_eq!(read_as(&whole[..position]), None);
@@ -256,7 +258,10 @@ mod tests {
         std::fs::write(&path, [&header[..], &checksum.to_le_bytes(), log].concat()).unwrap();
 
         let (header, lists) = ListFile::read(&path).unwrap();
-        assert_eq!((header.owner, header.alive_ms, header.revision), (1, 2, 3));
+        assert_eq!(
+            (header.owner, header.expires_ms, header.revision),
+            (1, 2, 3)
+        );
         assert_eq!(format!("{lists:?}"), r#"{"k": {"b": "2"}}"#);
     }
 }

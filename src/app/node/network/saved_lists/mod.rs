@@ -57,17 +57,17 @@ struct Handle {
 }
 
 impl SavedLists {
-    /// Inherits the lists in `run_dir` if `check` accepts their header. Its error completes "because …".
+    /// Inherits the lists in `run_dir` if `check` returns a header for them. Its error completes "because …".
     pub fn take_over(
         run_dir: &Path,
         stop: CancellationToken,
-        check: impl FnOnce(Header) -> Result<(), &'static str>,
+        check: impl FnOnce(Header) -> Result<Header, &'static str>,
     ) -> SavedLists {
         let path = run_dir.join(FILE);
         let usable = match coracle_host::if_found(ListFile::read(&path)) {
             Ok(None) => Ok(Default::default()),
             Ok(Some((header, lists))) => check(header)
-                .map(|()| (header, lists))
+                .map(|header| (header, lists))
                 .map_err(str::to_owned),
             Err(error) => Err(format!("{} is unreadable: {error}", path.display())),
         };
@@ -92,6 +92,17 @@ impl SavedLists {
             state: Arc::new(Mutex::new(state)),
             caught_up: CancellationToken::new(),
         }
+    }
+
+    /// Drops the inherited lists. Call it before any reader opens one.
+    pub fn start_empty(&self) {
+        let mut state = self.state.lock();
+        state.inherited.clear();
+        state.inherited_revision = 0;
+        state.write(|file| {
+            file.update_header(|header| *header = Header::default())?;
+            file.rewrite(Lists::new())
+        });
     }
 
     pub fn inherited_revision(&self) -> u64 {
@@ -119,6 +130,36 @@ impl SavedLists {
         let mut state = self.state.lock();
         if state.file.is_some() {
             state.remove();
+        }
+    }
+}
+
+/// Removes the saved lists of a run directory when it is dropped, so that their Secrets do not outlast the node.
+pub struct SavedListsGuard {
+    run_dir: Option<PathBuf>,
+}
+
+impl SavedListsGuard {
+    pub fn new(run_dir: &Path) -> SavedListsGuard {
+        let run_dir = Some(run_dir.to_owned());
+        SavedListsGuard { run_dir }
+    }
+
+    /// Leaves the lists to a process that follows at once.
+    pub fn keep(mut self) {
+        self.run_dir = None;
+    }
+}
+
+impl Drop for SavedListsGuard {
+    fn drop(&mut self) {
+        // Without the lock, the lists are those of another node, which runs.
+        if let Some(run_dir) = &self.run_dir
+            && run_dir.join(FILE).exists()
+            && let Ok(_lock) = coracle_host::lock_directory(run_dir)
+            && let Err(error) = coracle_host::remove_if_present(run_dir.join(FILE))
+        {
+            tracing::error!("cannot remove {}: {error}", run_dir.join(FILE).display());
         }
     }
 }
@@ -174,6 +215,10 @@ impl SavedList for Handle {
     fn take_inherited(&mut self) -> Option<Vec<Vec<u8>>> {
         let objects = self.inherited.take()?.into_values();
         Some(objects.map(String::into_bytes).collect())
+    }
+
+    fn is_saving(&self) -> bool {
+        self.state.lock().file.is_some()
     }
 
     fn record(&mut self, version: &str, event: Event<Vec<u8>>) {

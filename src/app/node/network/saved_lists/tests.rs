@@ -17,7 +17,7 @@ fn bytes(name: &str) -> Vec<u8> {
 
 /// The earlier ones count as killed.
 fn next_process(run_dir: &Path) -> SavedLists {
-    SavedLists::take_over(run_dir, CancellationToken::new(), |_| Ok(()))
+    SavedLists::take_over(run_dir, CancellationToken::new(), Ok)
 }
 
 /// `None`: there is no such list.
@@ -99,7 +99,7 @@ fn a_list_that_nobody_updates_is_dropped() {
     let run_dir = tempfile::tempdir().unwrap();
     let is_saved = |key| saved_names(run_dir.path(), key).is_some();
     let stop = CancellationToken::new();
-    let lists = SavedLists::take_over(run_dir.path(), stop.clone(), |_| Ok(()));
+    let lists = SavedLists::take_over(run_dir.path(), stop.clone(), Ok);
     let [ended, kept, unclaimed] = ["ended", "kept", "unclaimed"].map(|key| {
         let mut list = lists.open(key.to_owned());
         list.record("1", Event::Restarted(Vec::new()));
@@ -123,7 +123,9 @@ fn a_change_that_cannot_be_saved_leaves_no_file() {
     let mut list = next_process(run_dir.path()).open("k".to_owned());
     list.record("1", Event::Restarted(vec![bytes("open")]));
 
+    assert!(list.is_saving());
     list.record("2", Event::Applied(vec![b' '; 5 << 20]));
+    assert!(!list.is_saving());
     list.record("3", Event::Restarted(Vec::new()));
     assert!(!run_dir.path().join(FILE).exists());
 }
@@ -137,4 +139,32 @@ fn refused_lists_do_not_reach_a_later_process() {
     let refusing = SavedLists::take_over(run_dir.path(), CancellationToken::new(), |_| Err("no"));
     assert!(!refusing.has_inherited("k") && refusing.inherited_revision() == 0);
     assert!(!next_process(run_dir.path()).has_inherited("k"));
+}
+
+#[test]
+fn an_empty_start_waits_for_no_revision() {
+    let run_dir = tempfile::tempdir().unwrap();
+    let mut list = next_process(run_dir.path()).open("k".to_owned());
+    list.record("9", Event::Restarted(Vec::new()));
+
+    let lists = next_process(run_dir.path());
+    lists.start_empty();
+    assert!(!lists.has_inherited("k") && lists.inherited_revision() == 0);
+    assert_eq!(saved_names(run_dir.path(), "k"), None);
+}
+
+#[test]
+fn the_file_stays_only_for_a_next_process_or_a_running_node() {
+    let run_dir = tempfile::tempdir().unwrap();
+    let file = run_dir.path().join(FILE);
+    next_process(run_dir.path());
+
+    SavedListsGuard::new(run_dir.path()).keep();
+    let running = coracle_host::lock_directory(run_dir.path()).unwrap();
+    drop(SavedListsGuard::new(run_dir.path()));
+    assert!(file.exists());
+
+    drop(running);
+    drop(SavedListsGuard::new(run_dir.path()));
+    assert!(!file.exists());
 }
