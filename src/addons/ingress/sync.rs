@@ -232,7 +232,7 @@ impl ClusterState {
         let mut ours: Vec<_> = all
             .filter(|ingress| is_ours(&ingress.object, classes.clone()))
             .collect();
-        ours.sort_by_key(|ingress| text(&ingress.object, "/metadata/creationTimestamp"));
+        ours.sort_by_cached_key(|ingress| text(&ingress.object, "/metadata/creationTimestamp"));
         ours
     }
 
