@@ -136,7 +136,14 @@ fn options_come_from_a_file_and_systemd_gets_notifications() {
     let file = directory.path().join("coracle.toml");
     let socket = directory.path().join("manager");
     let manager = UnixDatagram::bind(&socket).unwrap();
-    manager.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    // A socket queues only ten messages, so one that nobody reads would hold up a slow start.
+    let (sender, messages) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let mut bytes = [0; 64];
+        while let Ok(length) = manager.recv(&mut bytes)
+            && sender.send(bytes[..length].to_vec()).is_ok()
+        {}
+    });
     std::fs::write(&file, "node-label = ['room=kitchen', 'floor=1']\n").unwrap();
     let config = format!("--config={}", file.display());
 
@@ -153,9 +160,8 @@ fn options_come_from_a_file_and_systemd_gets_notifications() {
     let mut alive_after_ready = 0;
     let mut is_ready = false;
     while alive_after_ready < 2 {
-        let mut bytes = [0; 64];
-        let length = manager.recv(&mut bytes).expect("a message from the node");
-        match &bytes[..length] {
+        let message = messages.recv_timeout(WAIT_TIMEOUT);
+        match &message.expect("a message from the node")[..] {
             b"READY=1" => is_ready = true,
             b"WATCHDOG=1" => alive_after_ready += i32::from(is_ready),
             other => panic!("{}", String::from_utf8_lossy(other)),
