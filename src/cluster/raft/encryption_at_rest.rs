@@ -25,6 +25,8 @@ use std::time::Duration;
 const ROWS_PER_STEP: usize = 64;
 /// Log records to check per step while the log waits.
 const RECORDS_PER_STEP: u64 = 64;
+/// Time for the writes under way to be applied. Without a quorum they never are.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to purge the log; the rest is purged later.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -134,7 +136,7 @@ impl EncryptionAtRest {
             applier.flush()
         })
         .await?;
-        self.purge_log().await;
+        self.purge_log().await?;
         let usage = self.usage().await?;
         let sealed = Arc::clone(&self.sealed);
         blocking(&*self.disk, move || {
@@ -145,16 +147,29 @@ impl EncryptionAtRest {
         self.status().await
     }
 
-    /// Purges all applied entries from the log. If that fails, the old key stays and the status shows it.
-    async fn purge_log(&self) {
-        let applied = self.member.metrics().borrow_watched().last_applied;
-        let Some(upto) = applied.map(|log| log.index) else {
-            return;
+    /// The last applied entry, once the whole present log is applied or [`APPLY_TIMEOUT`] has passed. The metrics can
+    /// lag even behind an acknowledged write.
+    async fn await_applied(&self) -> Result<Option<u64>, EngineError> {
+        let segments = Arc::clone(&self.segments);
+        let last = blocking(&*self.disk, move || Ok(segments.lock().last())).await?;
+
+        let mut metrics = self.member.metrics();
+        let applied = metrics.wait_until(|now| now.last_applied.map(|log| log.index) >= last);
+        let _ = tokio::time::timeout(APPLY_TIMEOUT, applied).await;
+        Ok(metrics.borrow_watched().last_applied.map(|log| log.index))
+    }
+
+    /// Purges the present entries from the log. If that fails, the old key stays and the status shows it.
+    async fn purge_log(&self) -> Result<(), EngineError> {
+        let Some(upto) = self.await_applied().await? else {
+            return Ok(());
         };
         self.local_snapshot.renew(&self.member).await;
         if !compaction::purge_upto(&self.member, upto).await {
-            return tracing::warn!("cannot purge the log, keeping an old encryption key");
+            tracing::warn!("cannot purge the log, keeping an old encryption key");
+            return Ok(());
         }
+
         let purged = self.log.wait_for(|log| log.purged >= Some(upto));
         if !matches!(
             tokio::time::timeout(PURGE_TIMEOUT, purged).await,
@@ -162,6 +177,7 @@ impl EncryptionAtRest {
         ) {
             tracing::warn!("cannot purge the log yet, keeping an old encryption key");
         }
+        Ok(())
     }
 
     async fn usage(&self) -> Result<Usage, EngineError> {

@@ -118,6 +118,25 @@ async fn write_for(cluster: &Cluster, member: NodeId, seconds: u64) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rotation_removes_the_key_of_a_write_that_is_under_way() {
+    let cluster = cluster_with([&[1]; 3]).await;
+    *cluster.net.delay.lock() = Duration::from_millis(100);
+    let leader = &cluster[11];
+    let rotation = async {
+        // The write is in the leader's log by then, and not committed.
+        sleep(Duration::from_millis(20)).await;
+        leader.encryption_at_rest().rotate().await.unwrap()
+    };
+
+    let ((), status) = tokio::join!(create(leader, "secrets/0"), rotation);
+    let [key] = &status.keys[..] else {
+        panic!("{status:?}");
+    };
+    assert_eq!(key.secrets, 1);
+    cluster.close().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_join_goes_on_while_its_snapshot_arrives() {
     const TIMEOUT: Duration = Duration::from_secs(5);
     let mut cluster = Cluster::new();
