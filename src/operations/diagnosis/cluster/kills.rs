@@ -22,6 +22,8 @@ pub struct Kills {
     /// Only workloads that have pods are named.
     workloads: BTreeMap<Workload, NewestPod>,
     newest: BTreeMap<Workload, Kill>,
+    /// By name.
+    namespace_uids: BTreeMap<String, String>,
 }
 
 #[derive(Debug)]
@@ -75,11 +77,22 @@ impl Kills {
         }
     }
 
-    /// Call it after all pods were added.
+    pub fn add_namespace(&mut self, namespace: &Value) {
+        let field = |pointer| text(namespace, pointer).to_owned();
+        (self.namespace_uids).insert(field("/metadata/name"), field("/metadata/uid"));
+    }
+
+    /// Whether it happened in an earlier namespace of the same name.
+    fn is_of_predecessor(&self, exit: &Exit) -> bool {
+        let present = self.namespace_uids.get(&exit.workload.namespace);
+        (exit.namespace_uid.as_ref().zip(present)).is_some_and(|(then, now)| then != now)
+    }
+
+    /// Call it after all pods and namespaces were added.
     pub fn add_recorded(&mut self, events: impl IntoIterator<Item = Event>) {
         for event in events {
-            if let Some(exit) = event.kill().cloned() {
-                let time = event.time;
+            if let Some(exit) = event.kill().filter(|exit| !self.is_of_predecessor(exit)) {
+                let (time, exit) = (event.time, exit.clone());
                 self.add(Kill { time, exit }, SAME_EXIT_SECONDS);
             }
         }
@@ -144,17 +157,19 @@ mod tests {
         })
     }
 
-    fn reasons(pods: &[&Value], is_recorded: bool, now: i64) -> Vec<String> {
+    /// `recorded_in` is the UID of the recorded kill's namespace.
+    fn reasons(pods: &[&Value], recorded_in: Option<&str>, now: i64) -> Vec<String> {
         let recorded = json!({
             "time": "2027-01-09T03:11:59Z", "type": "exit", "reason": "OOMKilled", "exitCode": 137, "lastLines": [], "run": "r",
             "workload": {"kind": "Deployment", "namespace": "shop", "name": "web"}, "pod": "old", "container": "app",
-            "memoryPeakBytes": 64 << 20, "memoryLimitBytes": 64 << 20,
+            "memoryPeakBytes": 64 << 20, "memoryLimitBytes": 64 << 20, "namespaceUid": recorded_in,
         });
         let mut kills = Kills::default();
         for pod in pods {
             kills.add_pod(pod, now);
         }
-        kills.add_recorded(is_recorded.then(|| serde_json::from_value(recorded).unwrap()));
+        kills.add_namespace(&json!({"metadata": {"name": "shop", "uid": "present"}}));
+        kills.add_recorded(recorded_in.map(|_| serde_json::from_value(recorded).unwrap()));
 
         let mut problems = Vec::new();
         kills.report(&mut problems);
@@ -172,12 +187,13 @@ mod tests {
         let new = pod("new", "2027-01-09T07:00:00Z", "128Mi", Value::Null);
         let raised = "Its peak of 64 MiB is only the old limit, so it needed more than that; the limit is 128 MiB now.";
 
-        assert_eq!(reasons(&[&new], true, MORNING), [raised]);
-        assert_eq!(reasons(&[&new, &old], true, MORNING), [raised]);
+        assert_eq!(reasons(&[&new], Some("present"), MORNING), [raised]);
+        assert_eq!(reasons(&[&new, &old], Some("present"), MORNING), [raised]);
         let without_record = "Its limit was 64 MiB, and its peak is not known.";
-        assert_eq!(reasons(&[&old], false, MORNING), [without_record]);
+        assert_eq!(reasons(&[&old], None, MORNING), [without_record]);
 
-        assert_eq!(reasons(&[&old], false, MORNING + DAY), [""; 0]);
-        assert_eq!(reasons(&[], true, MORNING), [""; 0]);
+        assert_eq!(reasons(&[&old], None, MORNING + DAY), [""; 0]);
+        assert_eq!(reasons(&[&new], Some("earlier"), MORNING), [""; 0]);
+        assert_eq!(reasons(&[], Some("present"), MORNING), [""; 0]);
     }
 }

@@ -34,8 +34,7 @@ const AUTOSCALERS: [&str; 3] = [
     "HorizontalPodAutoscaler",
 ];
 /// Kinds that need nothing but their assessment.
-const OTHERS: [[&str; 3]; 6] = [
-    ["v1", "namespaces", "Namespace"],
+const OTHERS: [[&str; 3]; 5] = [
     ["apiregistration.k8s.io/v1", "apiservices", "APIService"],
     AUTOSCALERS,
     ["helm.cattle.io/v1", "helmcharts", "HelmChart"],
@@ -78,6 +77,7 @@ pub async fn read_objects(
         Box::pin(reader.coverage(&mut volumes, has_schedules)).await;
     }
     let has_manifests = Box::pin(reader.manifests()).await;
+    Box::pin(reader.namespaces()).await;
     for [api_version, plural, kind] in OTHERS {
         reader
             .assess_all(&Resource::new(api_version, plural, kind), &mut |_, _| true)
@@ -330,6 +330,21 @@ impl<'a> Reader<'a> {
             }));
         }
         self.problems.push(problem);
+    }
+
+    async fn namespaces(&mut self) {
+        let kills = self.pods.as_mut().map(|pods| &mut pods.kills);
+        let mut kills = kills.map_or_default(std::mem::take);
+        let mut visit = |namespace: &Value, _: &mut Vec<Problem>| {
+            kills.add_namespace(namespace);
+            true
+        };
+        self.assess_all(&Resource::new("v1", "namespaces", "Namespace"), &mut visit)
+            .await;
+
+        if let Some(pods) = &mut self.pods {
+            pods.kills = kills;
+        }
     }
 
     async fn coverage(&mut self, volumes: &mut VolumeStates, has_schedules: bool) {
