@@ -266,6 +266,12 @@ crate::codes! {
     /// - Fix: Find what fills it with `du -x` and `du -x --inodes`, or reboot.
     /// - Section: Disks
     RunDirectoryFull,
+    /// A server cannot save the rules of DNS and the ingress for its next restart, or still serves the saved ones, because
+    /// its store is behind them.
+    /// - Severity: watch
+    /// - Fix: Free space in `/run`, or bring the other servers back.
+    /// - Section: Network
+    SavedRulesOutdated,
     /// The regular check of the store, the images or a volume's copy fails or does not end.
     /// - Severity: act
     /// - Fix: Check the disk, and run `sudo coracle doctor --verify`.

@@ -18,6 +18,8 @@ use coracle_client::informer::ListSaver;
 use coracle_client::{Client, ClientError, Transport, optional};
 use coracle_host::ticks;
 use coracle_network::{Network, PodCidr};
+use coracle_node_health::HostCode;
+use coracle_node_health::host_problems::{self, HostProblem};
 use coracle_raft::{MembershipControl, Raft, StoreScrub};
 use coracle_store::Store;
 use coracle_upgrade::node::guard::is_on_trial;
@@ -361,9 +363,13 @@ async fn catch_up(lists: &SavedLists, store: Store, client: Client) {
     };
     let warning = async {
         sleep(WARNING_INTERVAL).await;
-        tracing::warn!(
-            "the store is behind the previous process; DNS, policies and the ingress keep that process's rules until there is a quorum"
-        );
+        let problem = HostProblem {
+            predicate: "serves its previous process's rules for DNS, policies and the ingress, because its store is behind them"
+                .to_owned(),
+            remedy: "it needs a quorum: check the other servers".to_owned(),
+            is_urgent: false,
+        };
+        host_problems::set(HostCode::SavedRulesOutdated, problem);
         std::future::pending::<()>().await;
     };
 
@@ -373,6 +379,7 @@ async fn catch_up(lists: &SavedLists, store: Store, client: Client) {
         () = confirmed => {}
         () = warning => {}
     }
+    host_problems::clear(HostCode::SavedRulesOutdated);
     lists.catch_up(store.revision().0);
 }
 

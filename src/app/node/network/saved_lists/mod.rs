@@ -10,6 +10,8 @@ mod tests;
 pub use file::Header;
 
 use coracle_client::informer::{Event, ListSaver, SavedList};
+use coracle_node_health::HostCode;
+use coracle_node_health::host_problems::{self, HostProblem};
 use coracle_object::json_text;
 use file::{Change, ListFile, Lists, Objects};
 use parking_lot::Mutex;
@@ -17,9 +19,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const FILE: &str = "traffic-lists";
+/// It only lengthens the next restart, so a day is enough to tell the owner.
+const FAILURE_SHOWN: Duration = Duration::from_hours(24);
 
 /// Clones share the state. The default saves nothing.
 #[derive(Clone, Default)]
@@ -172,10 +177,17 @@ impl State {
     }
 
     fn give_up(&mut self, error: &io::Error) {
-        tracing::warn!(
-            "{}: cannot save the objects of DNS and the ingress: {error}; at the next start, traffic waits for the store",
-            self.path.display()
-        );
+        let problem = HostProblem {
+            predicate: format!(
+                "cannot save the rules of DNS and the ingress in {}: {error}",
+                self.path.display()
+            ),
+            remedy: "check the free space there; at the next restart, traffic waits for the store"
+                .to_owned(),
+            is_urgent: false,
+        };
+        let code = HostCode::SavedRulesOutdated;
+        host_problems::set_for_a_while(code, "file", problem, FAILURE_SHOWN);
         self.remove();
     }
 

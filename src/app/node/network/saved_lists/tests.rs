@@ -126,6 +126,8 @@ fn a_change_that_cannot_be_saved_leaves_no_file() {
     assert!(list.is_saving());
     list.record("2", Event::Applied(vec![b' '; 5 << 20]));
     assert!(!list.is_saving());
+    let problem = &host_problems::report()["SavedRulesOutdated/file"];
+    assert!(problem.predicate.contains("more than 4 MiB"), "{problem:?}");
     list.record("3", Event::Restarted(Vec::new()));
     assert!(!run_dir.path().join(FILE).exists());
 }
