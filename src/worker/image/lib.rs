@@ -34,6 +34,7 @@ mod image_offers;
 mod import;
 mod inventory;
 mod layer_checksum;
+mod layer_stream;
 mod layers;
 mod migration;
 pub mod neighbours;
