@@ -39,10 +39,10 @@ fn main() {
         single_node(&mut rows);
     }
     if gauge::is_selected("leader") {
-        leader(0, "≤ 0.5", &mut rows);
+        leader(0, "≤ 0.3", &mut rows);
     }
     if gauge::is_selected("agents") {
-        leader(50, "≤ 1", &mut rows);
+        leader(50, "≤ 0.5", &mut rows);
     }
     rows.print();
 }
@@ -70,7 +70,7 @@ fn memory(rows: &mut Rows) {
         }
     }
     let what = "a server with 10 pods: anonymous memory, MiB";
-    rows.push(what, mebibytes.to_string(), "≤ 12");
+    rows.push(what, mebibytes.to_string(), "≤ 10");
 }
 
 /// A node that serves applications and checks them for alerts. Its shims count too.
@@ -92,7 +92,7 @@ fn single_node(rows: &mut Rows) {
     }
 
     let title = format!("a node with {APPLICATIONS} pods, Services and Ingresses, and alerts");
-    watch(&title, "≤ 0.2", &processes, rows);
+    watch(&title, "≤ 0.15", &processes, rows);
 
     // A cluster with a problem is checked six times as often, so its figures would not count.
     for lab in &labs {

@@ -112,7 +112,7 @@ pub async fn reads(servers: &[Server], rows: &mut Rows) {
         let path = format!("{CONFIG_MAPS}?labelSelector=app%3Dother");
         (Method::GET, path, String::new())
     };
-    let budget = "≥ 10 × upstream";
+    let budget = "≥ 15 × upstream";
     for (what, clients, request) in [
         (("GET", budget), 1, &get as Request),
         (("GET", budget), CLIENTS_MAX, &get),

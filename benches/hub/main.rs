@@ -44,7 +44,7 @@ const PROBES: [Probe; 3] = [
         name: "metered",
         uplink: Uplink::Open,
         keep_alive_seconds: KEEP_ALIVE_SECONDS_MAX,
-        budget: "≤ 1 MB",
+        budget: "≤ 0.4 MB",
     },
     Probe {
         name: "over TCP",
@@ -148,7 +148,7 @@ impl Bench<'_> {
         self.row(
             &format!("anonymous memory; RSS; highest RSS, {when}"),
             figures.join("; "),
-            "≤ 128 MiB",
+            "≤ 96 MiB",
         );
     }
 

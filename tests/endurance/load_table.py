@@ -5,11 +5,12 @@ import re
 from load import Load
 from observers import Observers
 
-LEASE_BUDGET_SECONDS = 2
-TRAFFIC_BUDGET_SECONDS = 0.5
+LEASE_BUDGET_SECONDS = 0.5
+TRAFFIC_BUDGET_SECONDS = 0.2
 RESTART_BUDGET_SECONDS = 1
 CRASH_BUDGET_SECONDS = 2
-MEMORY_BUDGET_MEBIBYTES = 96
+ELECTION_BUDGET_SECONDS = 2
+MEMORY_BUDGET_MEBIBYTES = 64
 
 ROW = "{:<17}{:>10}{:>10}{:>12}{:>12}{:>6}{:>7}{:>5}{:>9}  {}"
 STALL = re.compile(r"(?:held its thread|waited for a thread) for\D*(\d+(?:\.\d+)?)? ?(ms)?")
@@ -29,9 +30,10 @@ def beside(value: float, budget: float, decimals: int = 0) -> str:
 def print_row(name: str, load: Load, observers: Observers, elections: int, evidence: str) -> None:
     restart_budget = RESTART_BUDGET_SECONDS if load.is_planned else CRASH_BUDGET_SECONDS
     traffic_budget = restart_budget if load.restarts else TRAFFIC_BUDGET_SECONDS + load.pause_seconds
+    lease_budget = ELECTION_BUDGET_SECONDS if load.elections else LEASE_BUDGET_SECONDS
     cells = [
         beside(elections, load.elections),
-        beside(max(meter.longest() for meter in observers.renewals), LEASE_BUDGET_SECONDS + load.pause_seconds, 2),
+        beside(max(meter.longest() for meter in observers.renewals), lease_budget + load.pause_seconds, 2),
         beside(max(meter.longest() for meter in observers.visitors), traffic_budget, 2),
         beside(max(meter.longest() for meter in observers.resolvers), traffic_budget, 2),
         observers.lost_leases(),

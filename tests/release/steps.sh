@@ -485,7 +485,7 @@ check_bench_nodes() {
   install_for_benches
   install_packages dnsmasq-base etcd-server
   rust_benches quorum dns hub idle
-  privileged benches/memory_cap.sh "$SHIPPED" 48
+  privileged benches/memory_cap.sh "$SHIPPED" 40
 }
 
 step bench-boards "$HOST" 'a cold start, a pull and a full cluster beside Kubernetes; needs micromamba'
