@@ -3,8 +3,10 @@
 
 use crate::Api;
 use crate::kinds::certificate_signing_request::{APPROVED, DENIED, FAILED};
+use crate::status::ApiError;
 use crate::stored::decode_stored;
 use coracle_object::json_fields::{list, text};
+use coracle_object::json_text;
 use coracle_store::{Expect, ListOptions, Op, Txn, TxnOutcome};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
@@ -25,15 +27,15 @@ const PAUSE: std::ops::RangeInclusive<i64> = 30..=3600;
 
 const RETRY_SECONDS: i64 = 60;
 
-/// When an object expires, given the present time.
-type ExpiresAt = fn(&Value, Timestamp) -> Timestamp;
+/// When a stored object expires, given the present time.
+type ExpiresAt = fn(&[u8], Timestamp) -> Result<Timestamp, ApiError>;
 
 /// The expiring kinds by the prefix of their keys.
 const KINDS: [(&str, ExpiresAt); 2] = [
     ("events/", event_expires_at),
     (
         "certificatesigningrequests.certificates.k8s.io/",
-        |request, _| request_expires_at(request),
+        |request, _| Ok(request_expires_at(&decode_stored(request)?)),
     ),
 ];
 
@@ -66,13 +68,19 @@ pub(crate) async fn expire_all(api: &Api, now: Timestamp) -> Result<Option<i64>,
 
 /// An hour after it was last seen. A time far in the future comes from a wrong clock, and would keep it for that long. Without
 /// a usable time it is expired.
-fn event_expires_at(event: &Value, now: Timestamp) -> Timestamp {
+fn event_expires_at(event: &[u8], now: Timestamp) -> Result<Timestamp, ApiError> {
     let times = ["/lastTimestamp", "/metadata/creationTimestamp"].into_iter();
-    times
-        .filter_map(|time| text(event, time).parse().ok())
+    let end = times
+        .filter_map(|time| json_text::text(event, time).parse().ok())
         .map(|seen| after(seen, EVENT_SECONDS))
         .find(|end| end.duration_since(now).as_secs() <= 2 * EVENT_SECONDS)
-        .unwrap_or(Timestamp::MIN)
+        .unwrap_or(Timestamp::MIN);
+
+    // Each pass sees all events, so only those that it would delete are checked for damage.
+    if end <= now {
+        decode_stored(event)?;
+    }
+    Ok(end)
 }
 
 fn request_expires_at(request: &Value) -> Timestamp {
@@ -126,8 +134,8 @@ async fn expire(
         options.after = page.items.last().map(|item| item.key.clone());
         for item in page.items {
             // An object that cannot be read is kept, and does not keep the others.
-            let object = match decode_stored(&item.json) {
-                Ok(object) => object,
+            let at = match expires_at(&item.json, now) {
+                Ok(at) => at,
                 Err(error) => {
                     tracing::warn!(
                         key = item.key.0,
@@ -137,7 +145,6 @@ async fn expire(
                     continue;
                 }
             };
-            let at = expires_at(&object, now);
             if at > now {
                 let left = at.duration_since(now).as_secs();
                 next = Some(next.map_or(left, |next: i64| next.min(left)));
@@ -211,9 +218,14 @@ mod tests {
         let (now, future) = ("2026-01-01T00:00:00Z", "2036-01-01T00:00:00Z");
         let end = |created| {
             let event = serde_json::json!({"lastTimestamp": future, "metadata": {"creationTimestamp": created}});
-            event_expires_at(&event, now.parse().unwrap())
+            event_expires_at(event.to_string().as_bytes(), now.parse().unwrap()).unwrap()
         };
         assert_eq!(end(now).to_string(), "2026-01-01T01:00:00Z");
         assert_eq!(end(future), Timestamp::MIN);
+    }
+
+    #[test]
+    fn a_damaged_event_does_not_count_as_expired() {
+        assert!(event_expires_at(br#"{"metadata": {"#, Timestamp::UNIX_EPOCH).is_err());
     }
 }
