@@ -72,19 +72,19 @@ struct Definitions {
 
 /// The part of a definition that its status and those of others depend on. Its schemas change with the generation.
 fn summary(json: &[u8]) -> Option<Value> {
-    let decode = |object: &[u8], name| {
-        let value = json_text::field(object, name).and_then(|text| decode_stored(text).ok());
-        value.unwrap_or_default()
-    };
-    let (metadata, spec) = (decode(json, "metadata"), json_text::field(json, "spec")?);
+    let decode = |text: Option<&[u8]>| text.and_then(|text| decode_stored(text).ok());
+    let [metadata, spec, status] = json_text::fields(json, ["metadata", "spec", "status"]);
+    let [group, names] = json_text::fields(spec?, ["group", "names"]);
+    let metadata = decode(metadata).unwrap_or_default();
+
     Some(json!({
         "metadata": {
             "generation": metadata.field("generation"),
             "deletionTimestamp": metadata.field("deletionTimestamp"),
             "annotations": {APPROVAL: metadata.field(["annotations", APPROVAL])},
         },
-        "spec": {"group": decode(spec, "group"), "names": decode(spec, "names")},
-        "status": decode(json, "status"),
+        "spec": {"group": decode(group), "names": decode(names)},
+        "status": decode(status),
     }))
 }
 
