@@ -24,7 +24,7 @@ use coracle_store::{Change, Key, Store, Watch};
 use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use serde_json::Value;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Semaphore;
@@ -208,28 +208,42 @@ impl CustomKinds {
         Ok(state)
     }
 
+    /// Unchanged definitions keep their kinds and compiled schemas.
     fn read(&self, state: &mut State) -> ApiResult<()> {
-        for served in std::mem::take(&mut state.definitions).into_values() {
-            self.clients.remove(&served.slot.name);
-            served.slot.forget();
-        }
         let revision = self.store.revision();
         // Before the scan, because the history may have moved on after it.
         let watch = self.store.watch(PREFIX, revision)?;
+
+        let mut deleted: BTreeSet<String> = state.definitions.keys().cloned().collect();
         for item in self.store.scan(PREFIX, CHUNK_ROWS).at(revision) {
             let item = item?;
-            self.insert(state, &item.key, &item.json);
+            let name = item.key.0.trim_start_matches(PREFIX);
+            deleted.remove(name);
+
+            let known = state.definitions.get(name);
+            let known = known.map(|served| served.slot.revision.load(Ordering::Relaxed));
+            if known != Some(item.revision.0) {
+                // It may have been deleted and created again.
+                self.remove(state, name);
+                self.insert(state, &item.key, &item.json);
+            }
         }
+        for name in deleted {
+            self.remove(state, &name);
+        }
+
         state.watch = Some(watch);
         Ok(())
     }
 
     fn update(&self, state: &mut State, change: &Change) {
-        if let Some(json) = &change.after {
-            self.insert(state, &change.key, json);
-            return;
+        match &change.after {
+            Some(json) => self.insert(state, &change.key, json),
+            None => self.remove(state, change.key.0.trim_start_matches(PREFIX)),
         }
-        let name = change.key.0.trim_start_matches(PREFIX);
+    }
+
+    fn remove(&self, state: &mut State, name: &str) {
         self.clients.remove(name);
         if let Some(served) = state.definitions.remove(name) {
             served.slot.forget();

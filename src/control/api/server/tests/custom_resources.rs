@@ -1,6 +1,9 @@
 //! Custom kinds, from their definition to their deletion.
 
 use super::{Server, server};
+use crate::kinds::custom::PREFIX;
+use crate::server::custom_kinds::CustomKinds;
+use coracle_store::{Expect, Key, Op, Txn};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -115,6 +118,39 @@ async fn objects_live_as_long_as_their_definition() {
         .unwrap();
     assert_eq!(server.get(SITES).await.0, 404);
     stop.cancel();
+    server.raft.close().await;
+}
+
+#[tokio::test]
+async fn a_server_that_missed_changes_keeps_only_its_unchanged_kinds() {
+    let (server, stop) = leader().await;
+    for (plural, kind) in [("sames", "Same"), ("edits", "Edit"), ("gones", "Gone")] {
+        let mut new = definition(plural, kind, &[version("v1", true, &json!({}))]);
+        new["spec"]["names"]["shortNames"] = json!([]);
+        server.request_ok(&format!("POST {DEFINITIONS}"), new).await;
+        wait_for(&server, plural, "Established", "True").await;
+    }
+    stop.cancel();
+    let store = &server.raft.store;
+    let lagging = CustomKinds::new(store.clone());
+    let find = |version, plural| lagging.find("example.com", version, plural);
+    let before = find("v1", "sames").unwrap();
+
+    let key = |plural| format!("{PREFIX}{plural}.example.com");
+    change_stored(&server, key("edits"), |stored| {
+        stored["spec"]["versions"][0]["name"] = "v2".into();
+    })
+    .await;
+    let ops = vec![Op::Delete {
+        key: Key(key("gones")),
+        expect: Expect::Revision(store.get(&Key(key("gones"))).unwrap().unwrap().revision),
+    }];
+    server.raft.writer.commit(Txn { ops }).await.unwrap();
+    store.compact(store.revision());
+
+    assert!(find("v1", "edits").is_none() && find("v2", "edits").is_some());
+    assert!(find("v1", "gones").is_none());
+    assert!(std::ptr::eq(before, find("v1", "sames").unwrap()));
     server.raft.close().await;
 }
 
