@@ -258,7 +258,8 @@ impl Api {
         if request.method() != Method::GET && request.method() != Method::HEAD {
             return Err(ApiError::method_not_allowed());
         }
-        let kinds = &*self.all_kinds();
+        // Probes and scrapes must not pay for hundreds of custom kinds.
+        let kinds = || self.all_kinds();
         let apis = &*self.inner.aggregated_apis.all();
         let accept = accept(request.headers());
         let aggregated = matches!(
@@ -305,7 +306,7 @@ impl Api {
                 } else {
                     (apis, self.aggregated_documents(apis).await)
                 };
-                let list = discovery::aggregated(kinds, apis, &documents, core, version);
+                let list = discovery::aggregated(&kinds(), apis, &documents, core, version);
                 let list = list.to_string();
                 let media_type = if is_beta {
                     "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList"
@@ -321,12 +322,12 @@ impl Api {
                 ));
             }
             Target::CoreVersions => discovery::core_versions(&host),
-            Target::Groups => discovery::groups(kinds, apis),
+            Target::Groups => discovery::groups(&kinds(), apis),
             Target::Group(name) => {
-                discovery::group(kinds, apis, name).ok_or_else(ApiError::no_page)?
+                discovery::group(&kinds(), apis, name).ok_or_else(ApiError::no_page)?
             }
             Target::Resources { group, version } => {
-                discovery::resources(kinds, group, version).ok_or_else(ApiError::no_page)?
+                discovery::resources(&kinds(), group, version).ok_or_else(ApiError::no_page)?
             }
             Target::OpenApiV2 | Target::OpenApiIndex | Target::OpenApi(_) => {
                 let (uri, headers) = (request.uri().clone(), request.headers().clone());
