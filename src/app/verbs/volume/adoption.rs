@@ -7,6 +7,7 @@ use super::deleted::{self, Found, Listing};
 use super::losses::node_of_local;
 use super::recovery::{create, replicated_volume};
 use anyhow::{Context, bail, ensure};
+use coracle_client::back_off::BackOff;
 use coracle_client::{Client, DeleteParams, ListParams, PatchType, optional};
 use coracle_kubectl::connect::Session;
 use coracle_object::json_fields::{FieldsMut, text};
@@ -18,10 +19,13 @@ use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeCl
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use tokio::time::sleep;
 
 /// For a node to rename a directory, and for a claim's pods to stop.
 const TIMEOUT: Duration = Duration::from_mins(3);
-const POLL: Duration = Duration::from_millis(300);
+/// Claims come back one after the other, and a step mostly takes a few milliseconds.
+const POLL_MIN: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(300);
 
 pub struct Options {
     /// Another name for the claim.
@@ -354,6 +358,7 @@ impl Adoption {
     /// Returns false if the node has removed the data instead of taking it back.
     async fn await_data(&self, client: &Client) -> Result<bool, anyhow::Error> {
         let (began, name) = (Instant::now(), self.volume_name());
+        let mut polls = BackOff::default();
         loop {
             let volume: PersistentVolume = client.get(None, &name).await?;
             let annotations = volume.metadata.annotations.as_ref();
@@ -376,13 +381,15 @@ impl Adoption {
                 Err(error) if is_late => {
                     return Err(error.context(format!("cannot ask node {node}")));
                 }
-                Ok(AdoptionState::SetAside) | Err(_) => tokio::time::sleep(POLL).await,
+                Ok(AdoptionState::SetAside) | Err(_) => {}
             }
+            sleep(polls.next_between(POLL_MIN, POLL_MAX)).await;
         }
     }
 
     async fn finish(&self, client: &Client, options: &Options) -> Result<(), anyhow::Error> {
         let began = Instant::now();
+        let mut polls = BackOff::default();
         while !self.bind(client, options).await? {
             ensure!(
                 began.elapsed() < TIMEOUT,
@@ -391,7 +398,7 @@ impl Adoption {
                 self.name,
                 self.namespace
             );
-            tokio::time::sleep(POLL).await;
+            sleep(polls.next_between(POLL_MIN, POLL_MAX)).await;
         }
 
         // Somebody else may have created the claim, which has then found the reserved volume.
