@@ -3,7 +3,7 @@
 //! Each records its generation before it changes the store. After an interruption, the node's next start completes it.
 
 use super::{FILE, GenerationRecord, config_map, ending};
-use crate::data_dir::private_file;
+use crate::data_dir::{format, private_file};
 use crate::membership::token_revocation;
 use crate::pki::AUTHORITY;
 use crate::{ClusterConfig, SnapshotAccess};
@@ -129,6 +129,12 @@ pub struct RestorePlan<'a> {
     newer_authority: Option<KeyFiles>,
 }
 
+/// From here on, the built store takes the place of the old one. The previous release would misread it.
+fn decide_restore(data_dir: &Path, generation: &Generation) -> Result<(), anyhow::Error> {
+    format::raise(data_dir, format::FORMAT)?;
+    private_file::write(&restored_generation_file(data_dir), generation)
+}
+
 impl<'a> RestorePlan<'a> {
     /// Call it before [`SnapshotAccess::revoke`], which forgets nodes.
     pub fn new(
@@ -198,8 +204,7 @@ impl<'a> RestorePlan<'a> {
         amendments.prepare = Some(Box::new(move |pki: &Path| {
             self.prepare(pki).map_err(|cause| format!("{cause:#}"))?;
             revoke.map_or(Ok(()), |revoke| revoke(pki))?;
-            private_file::write(&restored_generation_file(self.data_dir), &self.generation)
-                .map_err(|cause| format!("{cause:#}"))
+            decide_restore(self.data_dir, &self.generation).map_err(|cause| format!("{cause:#}"))
         }));
         amendments
     }
@@ -300,7 +305,9 @@ mod tests {
             let root = with_two_stores();
             let dir = root.path();
             let generation = Generation::default().recovered();
-            private_file::write(&restored_generation_file(dir), &generation).unwrap();
+            format::write(dir, format::PREVIOUS_FORMAT).unwrap();
+            decide_restore(dir, &generation).unwrap();
+            assert!(!format::is_previous(dir).unwrap());
             for (from, to) in steps.iter().take(done) {
                 fs::rename(dir.join(from), dir.join(to)).unwrap();
             }

@@ -163,7 +163,6 @@ pub async fn restore(
     .map_err(|error| plan.explain(error.into()))?;
     // Until the commit, the node's next start would repeat this. A store that cannot be read may be the reason for the restore.
     let _lock = coracle_host::lock_directory(data_dir).context(IN_PLACE)?;
-    format::raise(data_dir, format::FORMAT).context(IN_PLACE)?;
     let undo = match &restored.aside {
         Some(aside) => save_store(data_dir, aside, &profile.store).await,
         None => Ok(None),
