@@ -103,7 +103,7 @@ impl ListFile {
         let length = bytes.len() as u64;
         if length > LISTS_BYTES_MAX {
             let message = format!("they take more than {} MiB", LISTS_BYTES_MAX >> 20);
-            return Err(io::Error::other(message));
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
 
         self.file.set_len(0)?;

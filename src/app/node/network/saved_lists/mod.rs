@@ -177,13 +177,16 @@ impl State {
     }
 
     fn give_up(&mut self, error: &io::Error) {
+        let remedy = match error.kind() {
+            io::ErrorKind::FileTooLarge => "delete unused Services and Ingresses",
+            _ => "check the free space there",
+        };
         let problem = HostProblem {
             predicate: format!(
                 "cannot save the rules of DNS and the ingress in {}: {error}",
                 self.path.display()
             ),
-            remedy: "check the free space there; at the next restart, traffic waits for the store"
-                .to_owned(),
+            remedy: format!("{remedy}, or traffic waits for the store at the next restart"),
             is_urgent: false,
         };
         let code = HostCode::SavedRulesOutdated;

@@ -128,6 +128,7 @@ fn a_change_that_cannot_be_saved_leaves_no_file() {
     assert!(!list.is_saving());
     let problem = &host_problems::report()["SavedRulesOutdated/file"];
     assert!(problem.predicate.contains("more than 4 MiB"), "{problem:?}");
+    assert!(problem.remedy.starts_with("delete unused"), "{problem:?}");
     list.record("3", Event::Restarted(Vec::new()));
     assert!(!run_dir.path().join(FILE).exists());
 }
