@@ -270,6 +270,7 @@ impl Node {
             servers,
             ranges: cluster,
             reserved_names: parking_lot::Mutex::default(),
+            recording: tokio::sync::Mutex::default(),
             overlay: membership.cluster_config.overlay,
         }));
         self.run(

@@ -51,6 +51,9 @@ pub struct JoinPolicy {
     pub overlay: Mode,
     /// The names of nodes that have just joined, with their keys.
     pub reserved_names: Mutex<BTreeMap<String, (PeerId, Instant)>>,
+    /// Held while a join records its pod network and its token's use. All joins change the same two objects, so a site's
+    /// boards that start together would use up their attempts.
+    pub recording: tokio::sync::Mutex<()>,
 }
 
 impl JoinAuthority for JoinPolicy {
@@ -88,6 +91,8 @@ impl JoinPolicy {
         let generation =
             serde_json::to_string(self.mesh.generation()).map_err(|error| failed(&error))?;
         let mut settings = BTreeMap::from([(GENERATION.to_owned(), generation)]);
+
+        let _recording = self.recording.lock().await;
         if role != Role::Witness {
             let name = &claim.ask.name;
             let ranges = pod_networks::assign(&self.client, self.ranges.pods, name, None).await;

@@ -107,8 +107,8 @@ pub async fn assign_with_retries(
 ) -> Result<PodNetworks, RangeError> {
     for _ in 1..START_ATTEMPTS_MAX {
         match assign(client, cluster, node, own).await {
-            Err(RangeError::Client(error)) => {
-                tracing::warn!("cannot get this node's pod network from the cluster yet: {error}");
+            Err(error @ (RangeError::Client(_) | RangeError::Contended)) => {
+                tracing::warn!("waiting for a pod network: {error}");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             answer => return answer,
@@ -274,6 +274,44 @@ fn read(key: &str) -> Option<PodCidr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use axum::body::Body;
+    use coracle_client::{ClientError, Transport};
+    use futures::future::BoxFuture;
+    use http::{Method, Request, Response};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    /// An empty cluster in which other nodes are first for 49 writes.
+    #[derive(Default)]
+    struct Crowded {
+        writes: AtomicUsize,
+    }
+
+    impl Transport for Crowded {
+        fn call(
+            &self,
+            request: Request<Body>,
+        ) -> BoxFuture<'static, Result<Response<Body>, ClientError>> {
+            let (code, body) = match (request.method(), request.uri().path()) {
+                (&Method::GET, "/api/v1/nodes") => (200, r#"{"metadata": {}, "items": []}"#),
+                (&Method::GET, _) => (404, "{}"),
+                _ if self.writes.fetch_add(1, Ordering::Relaxed) < 49 => (409, "{}"),
+                _ => (201, "{}"),
+            };
+            let response = Response::builder().status(code).body(Body::from(body));
+            Box::pin(std::future::ready(Ok(response.unwrap())))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_of_fifty_nodes_gets_its_network() {
+        let client = Client::new(Crowded::default());
+        let cluster = ClusterCidr {
+            v4: cidr("10.42.0.0/16"),
+            v6: None,
+        };
+        let assigned = assign_with_retries(&client, cluster, "last", None).await;
+        assert_eq!(assigned.unwrap().node, cidr("10.42.0.0/24"));
+    }
 
     fn cidr(text: &str) -> PodCidr {
         text.parse().unwrap()
