@@ -2,6 +2,8 @@
 # A replicated claim beside a local one, on the same three nodes. Each has a card of its own: ext4 on a loop device. As root.
 #
 #   volumes.sh CORACLE [SECONDS [MILLISECONDS]]      of each timed load, default 5; and of each flush of a card, default 10
+#
+# The sequential write is repeated on cards of 20 MB/s, with half a core for each node.
 set -euo pipefail
 coracle=$(realpath "$1") seconds=${2:-5} flush_ms=${3:-10}
 # shellcheck source=tests/applications/databases.sh
@@ -17,6 +19,17 @@ for node in 1 2 3; do give_card "$node" slow_down; done
 flushes() { awk '{print $16}' "/sys/block/${cards[$1]}/stat"; }
 written() { awk '{printf "%.0f", $7 * 512}' "/sys/block/${cards[$1]}/stat"; }
 in_pod() { kubectl exec "$class" -- sh -ec "$1"; }
+
+rig_cgroups() { PYTHONPATH=$RIG python3 -B -c "import cgroups; cgroups.$1"; }
+
+# limit_boards BYTES_PER_SECOND CPU_PERCENT: a node shares its CPU with the processes of its copies. 0 means no limit.
+limit_boards() {
+  local node pid
+  for node in 1 2 3; do
+    rig_cgroups "limit_writes('volumes$$-$node', '$(< "/sys/block/${cards[node]}/dev")', $1, 0)"
+    for pid in $(pgrep -f "(volume-copy|--data-dir) $work/$node/"); do rig_cgroups "limit_cpu('volumes$$-$node', $pid, $2)"; done
+  done
+}
 
 # measure NAME UNIT SCRIPT: the script prints a count and its seconds.
 measure() {
@@ -98,6 +111,15 @@ for round in $(seq "$ROUNDS"); do
 done
 for class in "${CLASSES[@]}"; do in_pod "pg_ctl stop -D /data/postgres" > /dev/null; done
 print_results
+
+# On cgroup v1 a pod's own writes escape the limit, so the card's rate stands for the local claim.
+trap 'code=$?; limit_boards 0 0; (exit "$code") && finish || finish; rig_cgroups "remove(\"volumes$$-\")"' EXIT
+limit_boards 20000000 50
+class=${CLASSES[1]}
+slow_rates=$(for round in $(seq "$ROUNDS"); do in_pod "$(bulk_write)"; done | awk '{print $1 * 1.048576 / $2}' | spread %.1f)
+limit_boards 0 0
+echo "replicated sequential write on cards of 20 MB/s, with half a core: $slow_rates MB/s"
+
 for pid in $(pgrep -f "volume-copy $work"); do echo "process of a copy: $(grep -E '^(Pss|Anonymous):' "/proc/$pid/smaps_rollup" | xargs)"; done
 
 kubectl cordon node1 > /dev/null
