@@ -87,7 +87,7 @@ class Board:
         self.run(f"sh -c 'kill -{name} $(cat /run/node.pid)'", check=False)
 
     def restart_node(self) -> None:
-        """Like `systemctl restart`, this skips the delay that follows a crash."""
+        """Skips the delay that follows a crash. The node sees a bare signal, so it hands no saved lists over."""
         (self.root / "run/planned-restart").touch()
         self.signal_node("TERM")
 
