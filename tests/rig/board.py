@@ -87,8 +87,12 @@ class Board:
         self.run(f"sh -c 'kill -{name} $(cat /run/node.pid)'", check=False)
 
     def restart_node(self) -> None:
-        """Skips the delay that follows a crash. The node sees a bare signal, so it hands no saved lists over."""
-        (self.root / "run/planned-restart").touch()
+        """Like `systemctl restart`: the node can see the job while it stops, and no delay follows."""
+        unit = cgroups.memory_group(self.cgroup).name
+        (self.root / "run/systemd/system").mkdir(parents=True)
+        systemctl = self.root / "run/systemd/systemctl"
+        systemctl.write_text(f'#!/bin/sh\n[ "$1" != list-jobs ] || echo "1 {unit} restart running"\n')
+        systemctl.chmod(0o755)
         self.signal_node("TERM")
 
     def limit_cpu(self, percent: int) -> None:

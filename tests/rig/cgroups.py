@@ -16,8 +16,13 @@ CPU = ROOT if IS_V2 else ROOT / "cpu"
 CPU_PERIOD_MICROSECONDS = 20_000
 
 
+def memory_group(name: str) -> Path:
+    """The cgroup of the board's processes, without its pods."""
+    return MEMORY / f"{name}-node"
+
+
 def account_memory(name: str, pid: int) -> None:
-    group = MEMORY / f"{name}-node"
+    group = memory_group(name)
     group.mkdir(exist_ok=True)
     (group / "cgroup.procs").write_text(str(pid))
 
@@ -26,7 +31,7 @@ def limit_memory(name: str, size: int) -> None:
     """Limits the board's processes, without its pods, until it is switched off."""
     if IS_V2:
         (ROOT / "cgroup.subtree_control").write_text("+memory")
-    (MEMORY / f"{name}-node" / ("memory.max" if IS_V2 else "memory.limit_in_bytes")).write_text(str(size))
+    (memory_group(name) / ("memory.max" if IS_V2 else "memory.limit_in_bytes")).write_text(str(size))
 
 
 def limit_writes(name: str, device: str, bytes_per_second: int, requests_per_second: int) -> None:

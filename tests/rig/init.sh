@@ -20,11 +20,13 @@ fi
 echo mounted
 read -r || exit
 
+# /run/systemd exists only during a planned restart.
+PATH=/run/systemd:$PATH
 while :; do
   "$@" >&2 &
   echo $! > /run/node.pid
   wait $!
   echo "init: exit code $?" >&2
-  rm /run/planned-restart 2> /dev/null || sleep 0.5
+  rm -r /run/systemd 2> /dev/null || sleep 0.5
 done &
 read -r
