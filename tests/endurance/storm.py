@@ -158,11 +158,11 @@ def inject(workload: Workload, current: Plan) -> None:
 
         missed = [targets[target] for target in current.missed_targets()]
         if missed and not cluster.alarms(cluster.admin):
-            # The cluster knows an agent only by its Node, which a new one may not have registered yet.
-            nodes = {node["metadata"]["name"] for node in cluster.api().get("/api/v1/nodes")["items"]}
-            new_agents = {targets[step.target].name for step in current.steps if step.kind == "replace"} - nodes
-            is_unknown = all(board.role == "agent" and board.name in new_agents for board in missed)
-            require(is_unknown, "a board is away, but the status is well")
+            # The cluster cannot miss a replacement that has not joined yet.
+            known = {node["metadata"]["name"] for node in cluster.api().get("/api/v1/nodes")["items"]}
+            known |= {member["name"] for member in cluster.api().get("/coracle/members")["items"]}
+            unknown = {targets[step.target].name for step in current.steps if step.kind == "replace"} - known
+            require(all(board.name in unknown for board in missed), "a board is away, but the status is well")
 
 
 def seconds_to_heal(workload: Workload) -> float:
