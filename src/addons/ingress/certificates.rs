@@ -116,15 +116,16 @@ pub struct Resolver {
 impl Resolver {
     /// Starts with a self-signed certificate for names without a Secret.
     pub fn new() -> Result<Resolver, rcgen::Error> {
-        let generated = rcgen::generate_simple_self_signed([SELF_SIGNED_NAME.to_owned()])?;
-        let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der());
+        // No client can verify it, so rcgen's default of P-384 would only slow the handshakes down.
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let params = rcgen::CertificateParams::new([SELF_SIGNED_NAME.to_owned()])?;
+        let certificate = params.self_signed(&key)?;
+
+        let key = PrivateKeyDer::try_from(key.serialize_der());
         let signer = key.ok().and_then(|key| any_supported_type(&key).ok());
         let signer = signer.ok_or(rcgen::Error::UnsupportedSignatureAlgorithm)?;
         Ok(Resolver {
-            own: Arc::new(CertifiedKey::new(
-                vec![generated.cert.der().clone()],
-                signer,
-            )),
+            own: Arc::new(CertifiedKey::new(vec![certificate.der().clone()], signer)),
             now: RwLock::default(),
             gateways: RwLock::default(),
         })
@@ -175,7 +176,7 @@ impl ResolvesServerCert for PortResolver {
 
 /// TLS settings for HTTP/2 and HTTP/1.1.
 pub fn server_config(certificates: Arc<Resolver>, port: GatewayPort) -> Arc<ServerConfig> {
-    let provider = coracle_tls::provider();
+    let provider = coracle_tls::public_server_provider();
     // The provider supports all versions that are not obsolete.
     let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(rustls::DEFAULT_VERSIONS);

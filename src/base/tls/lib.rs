@@ -4,9 +4,9 @@
 //! ChaCha20 if either end lacks them: such a client lists it first, and such a server ignores the client's order.
 
 pub mod certificate;
+mod hybrid;
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::kx_group;
 use rustls::{CipherSuite, ServerConfig};
 use std::sync::{Arc, LazyLock};
 
@@ -21,6 +21,13 @@ pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
         LazyLock::new(|| Arc::new(provider_for(has_aes())));
     PROVIDER.clone()
+}
+
+/// [`provider`] with a post-quantum key exchange, for the servers that browsers and other programs reach.
+pub fn public_server_provider() -> Arc<CryptoProvider> {
+    let mut provider = CryptoProvider::clone(&provider());
+    provider.kx_groups.push(&hybrid::X25519MlKem768);
+    Arc::new(provider)
 }
 
 /// Makes [`provider`] the default, for libraries that build their own configuration.
@@ -42,8 +49,6 @@ fn provider_for(has_aes: bool) -> CryptoProvider {
         reason = "ring has no post-quantum key exchange, but aws-lc would add a C library"
     )]
     let mut provider = rustls::crypto::ring::default_provider();
-    // rustls lists P-384 first, which takes much more processor time for each handshake.
-    provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     if !has_aes {
         provider
             .cipher_suites
@@ -69,11 +74,12 @@ mod tests {
         ClientConfig, ClientConnection, RootCertStore, ServerConnection, SupportedProtocolVersion,
     };
 
-    fn chooses_chacha20(
+    /// Returns the server after the client's first message.
+    fn greet(
         client: CryptoProvider,
         server: CryptoProvider,
         version: &'static SupportedProtocolVersion,
-    ) -> bool {
+    ) -> ServerConnection {
         let identity = rcgen::generate_simple_self_signed(["pi".to_owned()]).unwrap();
         let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
         let mut server = ServerConfig::builder_with_provider(server.into())
@@ -96,6 +102,15 @@ mod tests {
         let mut server = ServerConnection::new(server.into()).unwrap();
         server.read_tls(&mut hello.as_slice()).unwrap();
         server.process_new_packets().unwrap();
+        server
+    }
+
+    fn chooses_chacha20(
+        client: CryptoProvider,
+        server: CryptoProvider,
+        version: &'static SupportedProtocolVersion,
+    ) -> bool {
+        let server = greet(client, server, version);
         CHACHA20_SUITES.contains(&server.negotiated_cipher_suite().unwrap().suite())
     }
 
@@ -115,8 +130,21 @@ mod tests {
     }
 
     #[test]
-    fn x25519_is_the_preferred_key_exchange() {
-        assert_eq!(provider().kx_groups[0].name(), rustls::NamedGroup::X25519);
+    fn our_clients_need_no_second_hello() {
+        for server in [provider(), public_server_provider()] {
+            let server = CryptoProvider::clone(&server);
+            let server = greet(provider_for(true), server, &rustls::version::TLS13);
+            assert_eq!(server.handshake_kind(), Some(rustls::HandshakeKind::Full));
+        }
+    }
+
+    #[test]
+    fn only_public_servers_have_the_hybrid_key_exchange() {
+        let has_it = |provider: Arc<CryptoProvider>| {
+            let mut groups = provider.kx_groups.iter();
+            groups.any(|group| group.name() == rustls::NamedGroup::X25519MLKEM768)
+        };
+        assert!(has_it(public_server_provider()) && !has_it(provider()));
     }
 
     #[test]

@@ -25,7 +25,7 @@ impl Authority {
             path: self.directory.join(SERVER),
             cause,
         };
-        let provider = coracle_tls::provider();
+        let provider = coracle_tls::public_server_provider();
         let mut roots = rustls::RootCertStore::empty();
         let mut last_valid = u64::MAX;
         for certificate in certificates(&self.trusted_pem()).map_err(broken)? {
