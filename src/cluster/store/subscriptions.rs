@@ -1,4 +1,4 @@
-//! Groups watches by resource, and by a field within it, so that a change wakes only the watches that it concerns.
+//! Groups watches by resource, and by a namespace or a field within it, so that a change wakes only the watches that it concerns.
 
 use super::Change;
 use coracle_object::json_text;
@@ -89,7 +89,7 @@ type ByName = HashMap<String, Weak<Subscription>>;
 /// The objects that have watches.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
-    /// The empty name stands for all resources.
+    /// By the result of [`resource`] or [`namespace`]. The empty name stands for all resources.
     resources: ByName,
     indexes: Vec<Index>,
 }
@@ -107,6 +107,12 @@ fn resource(key: &str) -> &str {
     key.split_once('/').map_or("", |(resource, _)| resource)
 }
 
+/// The start of a key or prefix up to the end of its namespace, such as `secrets/default/`.
+fn namespace(key: &str) -> Option<&str> {
+    let (end, _) = key.match_indices('/').nth(1)?;
+    key.get(..=end)
+}
+
 impl Subscriptions {
     /// The subscription for keys with `prefix`. `history`: the positions of the changes that the history has now.
     pub fn subscribe(
@@ -116,7 +122,8 @@ impl Subscriptions {
         history: std::ops::Range<u64>,
     ) -> Arc<Subscription> {
         let (by_name, name) = match (resource(prefix), field) {
-            (resource @ "", _) | (resource, None) => (&mut self.resources, resource),
+            ("", _) => (&mut self.resources, ""),
+            (resource, None) => (&mut self.resources, namespace(prefix).unwrap_or(resource)),
             (resource, Some(field)) => (self.index(resource, field.pointer), field.value),
         };
         if let Some(known) = by_name.get(name).and_then(Weak::upgrade) {
@@ -151,7 +158,8 @@ impl Subscriptions {
     /// The subscriptions that include the object before or after a change.
     pub fn of<'a>(&'a self, change: &'a Change) -> impl Iterator<Item = Arc<Subscription>> + 'a {
         let name = resource(&change.key.0);
-        let whole = [name, ""].map(|name| self.resources.get(name));
+        let names = [namespace(&change.key.0), Some(name), Some("")];
+        let whole = names.map(|name| self.resources.get(name?));
         let indexes = self.indexes.iter();
         let parts = indexes
             .filter(move |index| index.resource == name)

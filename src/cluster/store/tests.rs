@@ -212,7 +212,7 @@ fn is_woken(watch: &mut Watch, change: impl FnOnce()) -> bool {
 }
 
 #[test]
-fn changes_of_other_resources_neither_wake_a_watch_nor_end_it() {
+fn changes_of_other_resources_and_namespaces_neither_wake_a_watch_nor_end_it() {
     let (applier, _) = Applier::open(Arc::new(Memory::default()), 2, 1 << 20).unwrap();
     let create = |key: String| {
         let (json, revision_at, expect) = (Bytes::new(), 0, Expect::Absent);
@@ -222,7 +222,8 @@ fn changes_of_other_resources_neither_wake_a_watch_nor_end_it() {
     };
     let mut watch = applier.store().watch("pods/a/", Revision(0)).unwrap();
     assert!(!is_woken(&mut watch, || {
-        (0..5).for_each(|n| create(format!("secrets/a/{n}")));
+        (0..2).for_each(|n| create(format!("secrets/a/{n}")));
+        (2..5).for_each(|n| create(format!("pods/ab/{n}")));
     }));
     assert!(is_woken(&mut watch, || create("pods/a/web".into())));
     assert_eq!(watch.poll().unwrap().unwrap().revision, Revision(6));
