@@ -33,7 +33,7 @@ pub struct ChangeFeed {
 pub(super) fn watch_kind<K>(
     client: &Client,
     scope: Scope,
-    wrap: fn(Event<K>) -> ObjectChange,
+    wrap: fn(Box<Event<K>>) -> ObjectChange,
 ) -> Stream
 where
     K: k8s_openapi::Resource + DeserializeOwned + Send + 'static,
@@ -43,7 +43,9 @@ where
     if K::KIND == "Service" {
         client = client.with_managed_fields();
     }
-    informer::<K>(&client, scope).map(wrap).boxed()
+    informer::<K>(&client, scope)
+        .map(move |event| wrap(Box::new(event)))
+        .boxed()
 }
 
 /// Where the definitions of custom kinds are.

@@ -96,10 +96,9 @@ macro_rules! cluster_state {
 
         /// A watch event or measurement, before it is applied to the cluster state.
         #[derive(Debug)]
-        // Only one exists at a time.
-        #[allow(clippy::large_enum_variant)]
         pub enum ObjectChange {
-            $($variant(Event<$kind>),)*
+            // Boxed, because each stream on the way to the runner moves the change, and a pod has kilobytes.
+            $($variant(Box<Event<$kind>>),)*
             /// The kinds in the ownership graph.
             Kinds(Vec<Arc<coracle_client::discovery::Resource>>),
             /// Metadata of an object of such a kind.
@@ -131,7 +130,7 @@ macro_rules! cluster_state {
             pub fn apply(&mut self, news: ObjectChange) -> Vec<Change> {
                 match news {
                     $(ObjectChange::$variant(event) => {
-                        self.$table.apply(event).into_iter().map(Change::$variant).collect()
+                        self.$table.apply(*event).into_iter().map(Change::$variant).collect()
                     })*
                     ObjectChange::Kinds(kinds) => {
                         self.graph.set_resources(&kinds);
