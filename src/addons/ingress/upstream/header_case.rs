@@ -4,7 +4,7 @@ use http::HeaderName;
 
 /// Appends the name with a capital at the start of each word.
 pub fn write_name(name: &HeaderName, output: &mut Vec<u8>) {
-    if let Some(spelling) = irregular(name.as_str()) {
+    if let Some(spelling) = known(name.as_str()) {
         return output.extend_from_slice(spelling.as_bytes());
     }
 
@@ -18,8 +18,18 @@ pub fn write_name(name: &HeaderName, output: &mut Vec<u8>) {
     }));
 }
 
-fn irregular(name: &str) -> Option<&'static str> {
+fn known(name: &str) -> Option<&'static str> {
     Some(match name {
+        // Nearly every request has these, and a lookup is quicker than spelling them.
+        "accept" => "Accept",
+        "accept-encoding" => "Accept-Encoding",
+        "host" => "Host",
+        "user-agent" => "User-Agent",
+        "x-forwarded-for" => "X-Forwarded-For",
+        "x-forwarded-host" => "X-Forwarded-Host",
+        "x-forwarded-port" => "X-Forwarded-Port",
+        "x-forwarded-proto" => "X-Forwarded-Proto",
+        // These are irregular.
         "content-md5" => "Content-MD5",
         "dnt" => "DNT",
         "last-event-id" => "Last-Event-ID",
