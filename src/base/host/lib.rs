@@ -44,6 +44,8 @@ pub mod mirror;
 #[cfg(target_os = "linux")]
 pub mod mounts;
 #[cfg(target_os = "linux")]
+mod node_memory;
+#[cfg(target_os = "linux")]
 pub mod processes;
 #[cfg(target_os = "linux")]
 mod remove_tree;
@@ -57,6 +59,7 @@ pub use {
     directory_watch::{DirectoryWatch, WatchState},
     io_priority::UrgentIo,
     memory::{memory_available, memory_limit},
+    node_memory::NodeMemory,
     remove_tree::remove_dir_all,
     rotating_file::RotatingFile,
 };

@@ -1,21 +1,21 @@
 //! The memory that this process may use.
 
-use procfs::{Current, Meminfo};
+use crate::NodeMemory;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The board's memory in bytes, or the lowest limit of this process's cgroup and its parents if that is less. `None` if
 /// neither can be read. A limit can change at any time, and each call reads it again.
 pub fn memory_limit() -> Option<u64> {
-    let total = Meminfo::current().ok().map(|board| board.mem_total);
+    let total = NodeMemory::read().ok().map(|board| board.total);
     limit_below(Path::new("/"), total)
 }
 
 /// The memory that this process can still take without swapping: what the board has available, or what is left in its
 /// cgroups if that is less.
 pub fn memory_available() -> Option<u64> {
-    let board = Meminfo::current().ok();
-    available_below(Path::new("/"), board.and_then(|board| board.mem_available))
+    let board = NodeMemory::read().ok();
+    available_below(Path::new("/"), board.map(|board| board.available))
 }
 
 fn available_below(root: &Path, of_board: Option<u64>) -> Option<u64> {

@@ -2,7 +2,7 @@
 
 use super::types::{NodeMemory, NodeUsage};
 use procfs::sys::kernel;
-use procfs::{CpuTime, Current, CurrentSI, KernelStats, LoadAverage, Meminfo, ProcResult};
+use procfs::{CpuTime, Current, CurrentSI, KernelStats, LoadAverage, ProcResult};
 use std::path::Path;
 
 /// `/proc/stat` counts in ticks of USER_HZ.
@@ -15,7 +15,7 @@ fn or_unknown<T: Default>(read: ProcResult<T>) -> T {
 }
 
 pub fn memory() -> NodeMemory {
-    or_unknown(Meminfo::current().map(|info| memory_of(&info)))
+    or_unknown(NodeMemory::read().map_err(Into::into))
 }
 
 /// Processor time since the boot.
@@ -48,17 +48,6 @@ pub fn usage() -> NodeUsage {
         pids_max,
         interfaces: or_unknown(super::network::of_host()),
         ..NodeUsage::default()
-    }
-}
-
-fn memory_of(info: &Meminfo) -> NodeMemory {
-    NodeMemory {
-        total: info.mem_total,
-        free: info.mem_free,
-        available: info.mem_available.unwrap_or(0),
-        rss: info.anon_pages.unwrap_or(0),
-        swap_total: info.swap_total,
-        swap_free: info.swap_free,
     }
 }
 
@@ -129,22 +118,6 @@ pub fn same_filesystem(one: &Path, other: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn active_file_cache_is_available() {
-        let mut info = Meminfo::current().unwrap();
-        info.mem_total = 923_000 * 1024;
-        info.mem_free = 40_000 * 1024;
-        info.mem_available = Some(745_000 * 1024);
-        info.active_file = Some(720_000 * 1024);
-        info.anon_pages = Some(12_345 * 1024);
-
-        let memory = memory_of(&info);
-        assert_eq!(memory.usage(), (923_000 - 40_000) * 1024);
-        assert_eq!(memory.working_set(), (923_000 - 745_000) * 1024);
-        assert_eq!(memory.available, 745_000 * 1024);
-        assert_eq!(memory.rss, 12_345 * 1024);
-    }
 
     #[test]
     fn processor_time_without_idling() {

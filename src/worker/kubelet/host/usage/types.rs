@@ -1,6 +1,7 @@
 //! Samples: resource usage at one moment.
 
 use super::disk::DiskUse;
+pub use coracle_host::NodeMemory;
 use coracle_runtime::CgroupUsage;
 use std::collections::BTreeMap;
 
@@ -34,34 +35,6 @@ pub struct NodeUsage {
     /// All pods together.
     pub pods: CgroupUsage,
     pub pods_cpu_rate: Option<u64>,
-}
-
-/// The node's memory, bytes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct NodeMemory {
-    pub total: u64,
-    pub free: u64,
-    /// The kernel's `MemAvailable`, and the signal `memory.available`. Upstream counts active file cache as used, and
-    /// evicts pods for memory that the kernel would reclaim at once.
-    pub available: u64,
-    /// Anonymous pages.
-    pub rss: u64,
-    pub swap_total: u64,
-    pub swap_free: u64,
-}
-
-impl NodeMemory {
-    /// Includes the kernel's reserve of free pages where the working set would otherwise be larger.
-    pub fn usage(&self) -> u64 {
-        self.total.saturating_sub(self.free.min(self.available))
-    }
-    /// Memory that cannot be reclaimed easily.
-    pub fn working_set(&self) -> u64 {
-        self.total.saturating_sub(self.available)
-    }
-    pub fn swap_usage(&self) -> u64 {
-        self.swap_total.saturating_sub(self.swap_free)
-    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
