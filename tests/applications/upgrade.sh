@@ -82,6 +82,9 @@ load=($!)
 while sleep 0.1; do ask || echo failed; done >> "$work/requests" &
 load+=($!)
 
+dry_run() { in_node 1 "$coracle" upgrade --dry-run --data-dir "$work/1/data"; }
+dry_run | grep 'No object stops the upgrade' || fail "the dry run does not clear the upgrade"
+
 upgrade() {
   : > "$work/requests"
   in_node 1 "$work/coracle1" upgrade --cluster --binary "$1" --data-dir "$work/1/data" | tail -n 1
@@ -91,6 +94,7 @@ upgrade() {
   echo "$(wc -l < "$work/requests") requests to the Service; the slowest took $(sort -g "$work/requests" | tail -n 1) s"
 }
 upgrade "$coracle"
+dry_run | grep 'No node is older' || fail "the dry run still finds an older node"
 start_webhook
 { cat "$coracle"; echo another build; } > "$work/next"
 upgrade "$work/next"

@@ -31,7 +31,7 @@ mod server;
 mod stop;
 mod transport;
 mod upgrade;
-mod upgrade_blockers;
+mod upgrade_changes;
 mod user_client;
 mod user_status;
 mod witness;
@@ -72,6 +72,7 @@ pub use network::saved_lists::SavedListsGuard;
 pub use network::server_traffic::SlowStore;
 pub use pki::kubeconfig::portable as portable_kubeconfig;
 pub use restart::NextStart;
+pub use upgrade_changes::UpgradeChanges;
 pub use witness::{Witness, WitnessConfig};
 
 /// Whether `data_dir` belongs to a witness.

@@ -5,7 +5,8 @@
 
 use crate::data_dir::host_record;
 use crate::generation::config_map;
-use crate::{ClusterConfig, Node, NodeConfig, upgrade_blockers};
+use crate::upgrade_changes::{self, Objects};
+use crate::{ClusterConfig, Node, NodeConfig};
 use anyhow::Context;
 use coracle_client::Client;
 use coracle_client::back_off::BackOff;
@@ -18,7 +19,7 @@ use coracle_object::json_fields::text;
 use coracle_records::generation::{CONFIRM_COMMAND, NAME, NAMESPACE, serves_unconfirmed};
 use coracle_records::skew;
 use coracle_snapshots::Source;
-use coracle_store::{Key, Store};
+use coracle_store::Store;
 use coracle_upgrade::node::guard::is_on_trial;
 use coracle_upgrade::node::{Record, State, refuse};
 use coracle_upgrade::stamp::Stamp;
@@ -115,18 +116,28 @@ pub async fn start_unconfirmed_agent(data_dir: &Path, client: Client) -> Result<
 
 async fn begin_trial(config: &NodeConfig, store: &Store) -> Result<(), anyhow::Error> {
     let data_dir = &config.data_dir;
-    if let Some(stored) = store.get(&Key(config_map::store_key()))? {
-        check_confirmed(&serde_json::from_slice(&stored.json)?)?;
+    if let Some(refusal) = refusals(store)?.into_iter().next() {
+        return Err(refusal);
     }
-    for node in upgrade_blockers::scan(store, "nodes/") {
-        check_release(&node?)?;
-    }
-    upgrade_blockers::check(config, store)?;
+    upgrade_changes::check(config, store)?;
 
     if Record::read(data_dir)?.is_none_or(|record| record.snapshot.is_none()) {
         save_snapshot(data_dir, store).await?;
     }
     Ok(())
+}
+
+/// The reasons for which any trial of this version ends.
+pub fn refusals(objects: &dyn Objects) -> Result<Vec<anyhow::Error>, anyhow::Error> {
+    let mut refusals = Vec::new();
+    let record = objects.read(&config_map::store_key())?;
+    if !record.is_null() {
+        refusals.extend(check_confirmed(&serde_json::from_value(record)?).err());
+    }
+    for node in objects.scan("nodes/") {
+        refusals.extend(check_release(&node?).err());
+    }
+    Ok(refusals)
 }
 
 /// The upgrade would lock out a node that is too old. One that is not Ready may have been gone for long, and does not count.

@@ -12,7 +12,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_mins(2);
 /// A node answers before all of its parts have started.
 const STABLE_TIME: Duration = Duration::from_secs(3);
-/// The service pauses for 2 s after each exit, so this much time without a process means several exits.
+/// The service pauses for up to 2 s after each exit, so this much time without a process means several exits.
 const DOWN_TIME_MAX: Duration = Duration::from_secs(6);
 
 #[derive(Debug, thiserror::Error)]

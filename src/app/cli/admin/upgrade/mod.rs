@@ -1,6 +1,7 @@
 //! `coracle upgrade`: replaces the binary of the node on this host without restarting containers.
 
 mod cluster;
+mod dry_run;
 mod guard;
 mod ready;
 
@@ -31,7 +32,7 @@ pub struct UpgradeArgs {
 #[derive(Debug, clap::Args)]
 pub struct UpgradeVerbArgs {
     /// The new coracle binary; it is copied. With --cluster, repeat it for nodes with other processors.
-    #[arg(long, value_name = "PATH", required_unless_present_any = ["cluster", "downgrade_data"])]
+    #[arg(long, value_name = "PATH", required_unless_present_any = ["cluster", "downgrade_data", "dry_run"])]
     binary: Vec<PathBuf>,
     /// How long a node may take to become Ready before its old binary is restored: 10s to 1h.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = parse_timeout, requires = "binary")]
@@ -42,6 +43,9 @@ pub struct UpgradeVerbArgs {
     /// Convert the data of this stopped node for the previous release, so that you can start that by hand.
     #[arg(long, conflicts_with_all = ["binary", "cluster"])]
     downgrade_data: bool,
+    /// Name the changes of this binary that the cluster's objects will meet. Run it on a server, with the new binary.
+    #[arg(long, conflicts_with_all = ["binary", "downgrade_data"])]
+    dry_run: bool,
 }
 
 /// Set by the packages' scripts. It is no flag, because after a rollback they may call an older binary.
@@ -63,6 +67,9 @@ pub async fn run_verb(args: UpgradeVerbArgs, data_dir: PathBuf) -> Outcome {
     let timeout = args.timeout;
     if args.downgrade_data {
         return downgrade_data(data_dir).await;
+    }
+    if args.dry_run {
+        return dry_run::run(&data_dir).await;
     }
     if args.cluster {
         return cluster::run(args.binary, timeout, data_dir).await;

@@ -1,6 +1,7 @@
-//! Names the objects that 0.4.0 serves and this version would not. A server's first trial after 0.4.0 refuses for them.
+//! The objects that 0.4.0 serves and this version would not.
 
-use crate::NodeConfig;
+use super::name_of;
+use super::objects::Objects;
 use coracle_dns_rules::Effect;
 use coracle_ingress_rules::annotations::{ServiceOptions, translate};
 use coracle_ingress_rules::classes::serving_class;
@@ -9,57 +10,32 @@ use coracle_ingress_rules::upstream::{BackendProtocol, BackendTls, Port};
 use coracle_object::host_port::host_ports;
 use coracle_object::json_fields::{Fields, boolean, integer, list, text};
 use coracle_object::pod::is_finished;
-use coracle_records::annotations::RUNS_INGRESS;
-use coracle_records::compose::{CHECKS_FEATURE, SERVICE};
-use coracle_records::held_ports::{INGRESS_LISTENERS, IngressPorts};
-use coracle_store::{Key, Store};
+use coracle_records::compose::SERVICE;
+use coracle_records::held_ports::IngressPorts;
 use k8s_openapi::api::core::v1::PodSpec;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::BTreeSet;
 
-const CHUNK_ROWS: usize = 16;
-/// The reason must fit into a pod's termination message of 4 KiB.
-const NAMED_MAX: usize = 6;
 const TRANSPORT_DEFINITION: &str =
     "customresourcedefinitions.apiextensions.k8s.io/serverstransports.traefik.io";
 
-pub fn check(config: &NodeConfig, store: &Store) -> Result<(), anyhow::Error> {
-    // The Node describes the outgoing binary until the kubelet reports again.
-    let node = read(store, format!("nodes/{}", config.node_name))?;
-    let mut features = list(&node, "/status/declaredFeatures").iter();
-    if node.is_null() || features.any(|feature| feature == CHECKS_FEATURE) {
-        return Ok(());
-    }
-
+/// `held` has the ports of the node's ingress, if it runs one.
+pub fn find(
+    objects: &dyn Objects,
+    node: &str,
+    held: &IngressPorts,
+) -> Result<BTreeSet<String>, anyhow::Error> {
     let mut blockers = BTreeSet::new();
-    blockers.extend(of_dns(&read(
-        store,
-        coracle_dns_rules::STORE_KEY.to_owned(),
-    )?));
-    if let Some(ingress) = &config.ingress {
-        let listeners = IngressPorts::annotation([ingress.listeners.http, ingress.listeners.https]);
-        let annotations = json!({RUNS_INGRESS: "true", INGRESS_LISTENERS: listeners});
-        let held = IngressPorts::of_json(&json!({"metadata": {"annotations": annotations}}));
-        for pod in scan(store, "pods/") {
-            blockers.extend(of_pod(&pod?, &config.node_name, &held));
-        }
-        blockers.extend(of_ingresses(store)?);
-    }
+    blockers.extend(of_dns(&objects.read(coracle_dns_rules::STORE_KEY)?));
 
-    let named: Vec<&str> = blockers
-        .iter()
-        .take(NAMED_MAX)
-        .map(String::as_str)
-        .collect();
-    anyhow::ensure!(
-        named.is_empty(),
-        "the new version would stop serving some objects. Correct them, and upgrade again ({} of {}):\n- {}",
-        named.len(),
-        blockers.len(),
-        named.join("\n- ")
-    );
-    Ok(())
+    if *held != IngressPorts::default() {
+        for pod in objects.scan("pods/") {
+            blockers.extend(of_pod(&pod?, node, held));
+        }
+        blockers.extend(of_ingresses(objects)?);
+    }
+    Ok(blockers)
 }
 
 fn of_dns(config_map: &Value) -> Vec<String> {
@@ -90,20 +66,21 @@ fn of_pod(pod: &Value, node: &str, held: &IngressPorts) -> Option<String> {
     ))
 }
 
-fn of_ingresses(store: &Store) -> Result<Vec<String>, anyhow::Error> {
-    let classes: Vec<Value> =
-        scan(store, "ingressclasses.networking.k8s.io/").collect::<Result<_, _>>()?;
-    let has_transports = !read(store, TRANSPORT_DEFINITION.to_owned())?.is_null();
+fn of_ingresses(objects: &dyn Objects) -> Result<Vec<String>, anyhow::Error> {
+    let classes: Vec<Value> = objects
+        .scan("ingressclasses.networking.k8s.io/")
+        .collect::<Result<_, _>>()?;
+    let has_transports = !objects.read(TRANSPORT_DEFINITION)?.is_null();
 
     let mut blockers = Vec::new();
-    for ingress in scan(store, "ingresses.networking.k8s.io/") {
+    for ingress in objects.scan("ingresses.networking.k8s.io/") {
         let ingress = ingress?;
         let Some(class) = serving_class(&ingress, classes.iter()) else {
             continue;
         };
         let service = |name: &str| {
             let namespace = text(&ingress, "/metadata/namespace");
-            read(store, format!("services/{namespace}/{name}"))
+            objects.read(&format!("services/{namespace}/{name}"))
         };
         blockers.extend(of_ingress(&ingress, class, has_transports, service)?);
     }
@@ -183,27 +160,11 @@ fn begins_to_verify(route: &Route, options: &ServiceOptions, has_transports: boo
     }
 }
 
-fn name_of(object: &Value) -> String {
-    let namespace = text(object, "/metadata/namespace");
-    format!("{namespace}/{}", text(object, "/metadata/name"))
-}
-
-/// Null if the object does not exist.
-fn read(store: &Store, key: String) -> Result<Value, anyhow::Error> {
-    match store.get(&Key(key))? {
-        Some(stored) => Ok(serde_json::from_slice(&stored.json)?),
-        None => Ok(Value::Null),
-    }
-}
-
-pub fn scan(store: &Store, prefix: &str) -> impl Iterator<Item = Result<Value, anyhow::Error>> {
-    let rows = store.scan(prefix, CHUNK_ROWS);
-    rows.map(|stored| Ok(serde_json::from_slice(&stored?.json)?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use coracle_records::annotations::RUNS_INGRESS;
+    use serde_json::json;
 
     fn annotations(pairs: &str) -> Value {
         let pairs = pairs
