@@ -5,7 +5,7 @@
 #
 # CORACLE_PEER_BIN adds other builds, as a list like PATH.
 # With ROUTES=N, Coracle and Traefik serve that many HTTPRoutes, and the proxy `ingress` is another node with an Ingress.
-# All proxies run in a node's network, with the same certificate, cipher and forwarding headers, and without access logs.
+# All proxies run in a node's network, with the same certificate, key exchange, cipher and forwarding headers, and no access logs.
 # The backend is another nginx that answers 1 KiB. The proxies take turns, and each figure is the median of the rounds.
 # Client and backend share the processors with the proxy, so CPU time per request is the steadiest figure.
 set -euo pipefail
@@ -122,7 +122,7 @@ measure() {
   rm -f "$work/requests"
   before=$(cpu_microseconds "$1")
   # shellcheck disable=SC2086 # Several options.
-  h2load ${loads[$2]} --duration "$seconds" --tls13-ciphers TLS_AES_128_GCM_SHA256 --log-file "$work/requests" \
+  h2load ${loads[$2]} --duration "$seconds" --tls13-ciphers TLS_AES_128_GCM_SHA256 --groups X25519 --log-file "$work/requests" \
     --connect-to "${addresses[$1]}" https://web.test/ > "$work/h2load.log"
   cpu=$(($(cpu_microseconds "$1") - before))
 
