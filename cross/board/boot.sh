@@ -11,9 +11,10 @@
 #   BOARD_ARCH       aarch64 (default: Cortex-A53), armv7 (Cortex-A7), or x86_64, to try a binary of this machine's own
 #                    aarch64-16k has the processor and the 16 KiB pages of a Raspberry Pi 5
 #   BOARD_MODEL      raspi3b: a Raspberry Pi 3 B, whose disk is its SD card; needs aarch64, and MEMORY 1G
-#   BOARD_CORES      default 2
+#   BOARD_CORES      default 2; with x86_64, try 1 if the kernel reports soft lockups
 #   BOARD_DISK       disk image; created if it does not exist
 #   BOARD_DISK_SIZE  of a new disk; default 1G
+#   BOARD_DISK_RATE  bytes a second that the disk writes; default: no limit
 #   BOARD_FILES      directory with more files for a new disk
 #   BOARD_WORD       argument for SCRIPT, as $1
 #   BOARD_DEVICES    options for qemu instead of `-nic none`
@@ -126,7 +127,7 @@ with_tools timeout "${BOARD_SECONDS_MAX:-900}" "${machine[@]}" ${BOARD_PID_FILE:
   -m "$memory" "${devices[@]}" -nographic -no-reboot \
   -kernel "$parts/boot/vmlinuz-$release" -initrd "$run/initramfs.gz" \
   -append "console=$console maxcpus=${BOARD_CORES:-2} quiet panic=1 board.word=${BOARD_WORD:-none}" \
-  -drive "file=$image,format=raw,if=$bus" < /dev/null | sed -u 's|\r||g' | tee "$run/serial" ||
+  -drive "file=$image,format=raw,if=$bus,throttling.bps-write=${BOARD_DISK_RATE:-0}" < /dev/null | sed -u 's|\r||g' | tee "$run/serial" ||
   { code=${PIPESTATUS[0]}; [ "$code" = 124 ] && exit 124; }
 code=$(sed -n 's/^board: the script ended with \([0-9]*\)$/\1/p' "$run/serial" | tail -n 1)
 exit "${code:-125}"
