@@ -4,8 +4,7 @@
 //! does, before its API or a controller can change an object.
 
 use crate::data_dir::host_record;
-use crate::generation::config_map;
-use crate::upgrade_changes::{self, Objects};
+use crate::upgrade_changes::{self, check_confirmed};
 use crate::{ClusterConfig, Node, NodeConfig};
 use anyhow::Context;
 use coracle_client::Client;
@@ -14,17 +13,12 @@ use coracle_mesh::Mesh;
 use coracle_mesh::identity::pki_dir;
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
-use coracle_object::conditions::has_condition;
-use coracle_object::json_fields::text;
-use coracle_records::generation::{CONFIRM_COMMAND, NAME, NAMESPACE, serves_unconfirmed};
-use coracle_records::skew;
+use coracle_records::generation::{NAME, NAMESPACE};
 use coracle_snapshots::Source;
 use coracle_store::Store;
 use coracle_upgrade::node::guard::is_on_trial;
 use coracle_upgrade::node::{Record, State, refuse};
 use coracle_upgrade::stamp::Stamp;
-use k8s_openapi::api::core::v1::ConfigMap;
-use serde_json::Value;
 use std::path::{Path, PathBuf};
 
 /// In the data directory: the version that has last run here, outside a trial.
@@ -116,49 +110,11 @@ pub async fn start_unconfirmed_agent(data_dir: &Path, client: Client) -> Result<
 
 async fn begin_trial(config: &NodeConfig, store: &Store) -> Result<(), anyhow::Error> {
     let data_dir = &config.data_dir;
-    if let Some(refusal) = refusals(store)?.into_iter().next() {
-        return Err(refusal);
-    }
     upgrade_changes::check(config, store)?;
 
     if Record::read(data_dir)?.is_none_or(|record| record.snapshot.is_none()) {
         save_snapshot(data_dir, store).await?;
     }
-    Ok(())
-}
-
-/// The reasons for which any trial of this version ends.
-pub fn refusals(objects: &dyn Objects) -> Result<Vec<anyhow::Error>, anyhow::Error> {
-    let mut refusals = Vec::new();
-    let record = objects.read(&config_map::store_key())?;
-    if !record.is_null() {
-        refusals.extend(check_confirmed(&serde_json::from_value(record)?).err());
-    }
-    for node in objects.scan("nodes/") {
-        refusals.extend(check_release(&node?).err());
-    }
-    Ok(refusals)
-}
-
-/// The upgrade would lock out a node that is too old. One that is not Ready may have been gone for long, and does not count.
-fn check_release(node: &Value) -> Result<(), anyhow::Error> {
-    let runtime = text(node, "/status/nodeInfo/containerRuntimeVersion");
-
-    if has_condition(node, "Ready")
-        && let Some(release) = runtime.strip_prefix("coracle://")
-        && let Err(cause) = skew::check(release)
-    {
-        anyhow::bail!("{} {cause}", text(node, "/metadata/name"));
-    }
-    Ok(())
-}
-
-fn check_confirmed(record: &ConfigMap) -> Result<(), anyhow::Error> {
-    anyhow::ensure!(
-        !serves_unconfirmed(record),
-        "nobody has confirmed this cluster's restore, so the new version would make it a rehearsal, without addresses, alerts or backups. If it \
-         replaces the original, run `sudo {CONFIRM_COMMAND}` on a server, and upgrade again"
-    );
     Ok(())
 }
 
@@ -219,26 +175,4 @@ async fn refuse_on_error(
         }
     }
     result
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn only_a_ready_node_of_an_old_release_ends_a_trial() {
-        for (runtime, ready, is_refused) in [
-            ("coracle://0.0.1", "True", true),
-            ("coracle://0.0.1", "Unknown", false),
-            ("coracle://0.4.0", "True", false),
-            ("", "True", false),
-        ] {
-            let node = json!({"status": {
-                "conditions": [{"type": "Ready", "status": ready}],
-                "nodeInfo": {"containerRuntimeVersion": runtime},
-            }});
-            assert_eq!(check_release(&node).is_err(), is_refused, "{node}");
-        }
-    }
 }

@@ -6,6 +6,7 @@
 mod blockers;
 mod notices;
 mod objects;
+mod refusals;
 
 use crate::NodeConfig;
 use coracle_client::Client;
@@ -14,11 +15,11 @@ use coracle_records::annotations::RUNS_INGRESS;
 use coracle_records::compose::CHECKS_FEATURE;
 use coracle_records::held_ports::{INGRESS_LISTENERS, IngressPorts};
 use coracle_store::Store;
-use objects::Listed;
+use objects::{Listed, Objects};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-pub use objects::Objects;
+pub use refusals::check_confirmed;
 
 /// The reason must fit into a pod's termination message of 4 KiB.
 const NAMED_MAX: usize = 6;
@@ -44,7 +45,7 @@ impl UpgradeChanges {
             return Ok(None);
         }
 
-        let refusals = crate::upgrade::refusals(objects)?;
+        let refusals = refusals::find(objects)?;
         let mut blockers: BTreeSet<String> = refusals.iter().map(ToString::to_string).collect();
         for node in &nodes {
             let name = text(node, "/metadata/name");
@@ -55,8 +56,12 @@ impl UpgradeChanges {
     }
 }
 
-/// Fails if this version would stop serving an object on this server.
+/// Fails if this version would lock a node out, or stop serving the cluster or an object on this server.
 pub fn check(config: &NodeConfig, store: &Store) -> Result<(), anyhow::Error> {
+    if let Some(refusal) = refusals::find(store)?.into_iter().next() {
+        return Err(refusal);
+    }
+
     // The Node describes the outgoing binary until the kubelet reports again.
     let node = store.read(&format!("nodes/{}", config.node_name))?;
     if node.is_null() || !runs_previous_release(&node) {
