@@ -1,8 +1,8 @@
 # shellcheck shell=sh disable=SC2034,SC2154
 # Opens a repository. Nothing here takes a lock, so no lock can stop it.
 
-# Runs restic for at most $1 seconds. It would wait a quarter of an hour for a server that is away, or that refuses the credentials.
-# After such a refusal its next message finds the pipe closed, which ends it.
+# Runs restic for at most $1 seconds. It would wait a quarter of an hour for a server that is away, that refuses the credentials
+# or that lacks the bucket. After such an answer its next message finds the pipe closed, which ends it. 10 means "no repository".
 ask() {
   seconds=$1
   shift
@@ -12,8 +12,11 @@ ask() {
     echo $code > /cache/code
   } | while IFS= read -r line; do
     printf '%s\n' "$line" >&2
-    case $line in *retrying*[Ss]ignature* | *retrying*[Aa]ccess\ [Kk]ey* | *retrying*[Aa]uthoriz* | *retrying*Forbidden* | *retrying*x509:*) break ;; esac
-  done
+    case $line in
+      *retrying*bucket\ does\ not\ exist*) return 10 ;;
+      *retrying*[Ss]ignature* | *retrying*[Aa]ccess\ [Kk]ey* | *retrying*[Aa]uthoriz* | *retrying*Forbidden* | *retrying*x509:*) break ;;
+    esac
+  done || return
   read -r code < /cache/code
   [ "$code" != 141 ] || code=1
   return "$code"
