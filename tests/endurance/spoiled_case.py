@@ -77,8 +77,9 @@ class Case:
         original = self._api.by_name(collection_path(self._target, self.namespace)).get(
             self._target["metadata"]["name"]
         )
-        if original and "deletionTimestamp" in original["metadata"]:
-            # A claim stays while a pod uses it.
+        if original and self._target["kind"] == "PersistentVolumeClaim":
+            # The folder never deletes a claim, and it stays while a pod uses it.
+            self._api.delete(self._path(self._target))
             self.delete_pods()
         require(original is None, f"{self}: the original still exists")
 
