@@ -3,6 +3,8 @@
 use crate::volumes::claim_directory::claim_of_directory;
 use crate::volumes::recreation::loss_note;
 use coracle_node_health::host_problems::HostProblem;
+use std::collections::HashSet;
+use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -15,14 +17,13 @@ pub fn find(storage: &Path, owned: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
         entries => entries?,
     };
 
+    // By name, because a volume's path may lead here through a link.
+    let owned_names: HashSet<&OsStr> = owned.iter().flatten().collect();
     let mut orphans = Vec::new();
     for entry in entries {
         let entry = entry?;
         let path = entry.path();
-        let name = entry.file_name();
-        // By name, because a volume's path may lead here through a link.
-        let is_owned = owned.iter().flatten().any(|part| part == name);
-        if !is_owned
+        if !owned_names.contains(entry.file_name().as_os_str())
             && claim_of_directory(&path).is_some()
             && entry.file_type()?.is_dir()
             && path.read_dir()?.next().is_some()
