@@ -1,15 +1,16 @@
 //! Restarts Compose services inside their pods, which keep their files and addresses.
 
 use crate::lifecycle::{self, REPORT_TIMEOUT};
-use crate::project::{Project, name_of};
+use crate::project::{Project, label, name_of};
+use crate::tracker::Tracker;
 use crate::wait::{self, Goal};
 use crate::workload::{Container, State, Workload};
 use anyhow::ensure;
 use coracle_client::{ClientError, encode_segment};
 use coracle_object::json_fields::integer;
 use coracle_orders::progress::Progress;
+use coracle_records::compose::SERVICE;
 use coracle_records::compose_control::exec::RESTART;
-use coracle_restores::objects::POLL;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -125,12 +126,14 @@ impl Restart<'_> {
         };
 
         let began = Instant::now();
+        let mut tracker = Tracker::new(self.project, &[label(&old.pod, SERVICE)]);
+        tracker.list().await?;
         while began.elapsed() < timeout {
-            let workloads = self.project.workloads().await?;
-            if !(workloads.iter()).any(|workload| workload.containers.iter().any(is_old_run)) {
+            let mut workloads = tracker.workloads().iter();
+            if !workloads.any(|workload| workload.containers.iter().any(is_old_run)) {
                 return Ok(true);
             }
-            tokio::time::sleep(POLL).await;
+            tracker.advance().await?;
         }
         Ok(false)
     }
