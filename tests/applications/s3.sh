@@ -18,6 +18,6 @@ start_s3() {
   echo "$RESTIC_PASSWORD" > "$work/password"
 
   mkdir "$work/s3"
-  weed server -dir "$work/s3" -ip "$NET.254" -s3 -master.telemetry=false -master.volumeSizeLimitMB 64 -volume.max 100 > "$work/s3.txt" 2>&1 &
+  weed server -dir "$work/s3" -ip "$NET.254" -s3 -master.telemetry=false -master.volumeSizeLimitMB 64 -volume.max 100 > "$work/s3.log" 2>&1 &
   eventually 120 curl --silent --noproxy '*' "http://$NET.254:8333/"
 }
