@@ -16,6 +16,7 @@ use coracle_object::storage::{
     VOLUME_FINALIZER,
 };
 use coracle_object::volume_matching::{find_volume, mismatch, refers_to};
+use coracle_records::replacement::NEW_VOLUME_FOR;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -36,7 +37,7 @@ pub fn plan_claim(
     if has_annotation(meta, BIND_COMPLETED) {
         return match volume_name.as_deref().map(|name| volume_named(state, name)) {
             Some(Some(volume)) if is_reserved_for(volume, claim) => bind(volume, claim, now),
-            _ => mark_lost(claim),
+            volume => mark_lost(claim, volume.flatten()),
         };
     }
     if let Some(name) = volume_name {
@@ -193,15 +194,18 @@ fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim, now: Timestamp
     steps
 }
 
-fn mark_lost(claim: &PersistentVolumeClaim) -> Vec<Action> {
+fn mark_lost(claim: &PersistentVolumeClaim, volume: Option<&PersistentVolume>) -> Vec<Action> {
     if claim.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Lost") {
         return Vec::new();
     }
-    let message = "Bound claim has lost its PersistentVolume. Data on the volume is lost!";
-    vec![
-        claim_status(claim, json!({"phase": "Lost"})),
-        event(claim, true, "ClaimLost", message.to_string()),
-    ]
+
+    let mut steps = vec![claim_status(claim, json!({"phase": "Lost"}))];
+    let has_passed_volume_on = volume.is_some() && has_annotation(&claim.metadata, NEW_VOLUME_FOR);
+    if !has_passed_volume_on {
+        let message = "Bound claim has lost its PersistentVolume. Data on the volume is lost!";
+        steps.push(event(claim, true, "ClaimLost", message.to_string()));
+    }
+    steps
 }
 
 fn unprotect_claim(

@@ -6,6 +6,7 @@ use crate::runner::Controller;
 use coracle_object::storage::{
     BIND_COMPLETED, DEFAULT_CLASS, LOCAL_PATH_PROVISIONER, PROVISIONED_BY, SELECTED_NODE,
 };
+use coracle_records::replacement::NEW_VOLUME_FOR;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -264,6 +265,22 @@ fn deleted_claims_and_volumes() {
         steps(&world(&[], &[lost], &[], &[])),
         ["claim c Lost", "tell ClaimLost"]
     );
+}
+
+#[test]
+fn a_temporary_claim_warns_only_if_its_volume_is_gone() {
+    let annotations = json!({BIND_COMPLETED: "yes", NEW_VOLUME_FOR: "data"});
+    let temporary = [claim(
+        &json!({"metadata": {"annotations": annotations}, "spec": {"volumeName": "v"}}),
+    )];
+    let passed_on = json!({"spec": {"claimRef": {"namespace": "n", "name": "data"}}});
+    let warns = |volumes: &[Value]| {
+        let steps = steps(&world(volumes, &temporary, &[], &[]));
+        steps.iter().any(|step| step == "tell ClaimLost")
+    };
+
+    assert!(!warns(&[volume("v", "1Gi", &passed_on)]));
+    assert!(warns(&[]));
 }
 
 #[test]
