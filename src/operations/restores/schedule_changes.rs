@@ -1,6 +1,6 @@
 //! Creates and changes the CronJob that backs up a claim, and its Secret.
 
-use crate::objects::{CRON_JOB, JOB, Objects, POLL, SECRET};
+use crate::objects::{CRON_JOB, JOB, Objects, POLL, SECRET, annotation};
 use crate::repository::Repository;
 use crate::schedule::{JOB_SPEC, cluster_order, cluster_schedule, generation_record, schedule_of};
 use crate::search::{Found, one_of};
@@ -37,7 +37,7 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a restore or its confirmation, the API answers before the controllers run.
 const RESTART_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Returns the schedule once the leader has updated it for the claim's volume and the cluster's generation.
+/// Returns the schedule once the leader has updated it for the claim's volume, the cluster's generation and a takeover.
 pub async fn when_current(objects: Objects<'_>, claim: &Value) -> Result<Value, anyhow::Error> {
     // The leader deletes a Job of another generation.
     let record = generation_record(objects).await?;
@@ -56,11 +56,17 @@ pub async fn when_current(objects: Objects<'_>, claim: &Value) -> Result<Value, 
         } else {
             UPDATE_TIMEOUT
         };
-        if has_volume && !lags || began.elapsed() > timeout {
+        if has_volume && !lags && !has_outdated_wait(&schedule) || began.elapsed() > timeout {
             return Ok(schedule);
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// The owner has taken the repository over, and the leader has not seen that yet.
+fn has_outdated_wait(schedule: &Value) -> bool {
+    annotation(schedule, BACKUP_WAITS) == Some(Wait::Inherited.name())
+        && annotation(schedule, BACKUP_INHERITED_FROM).is_none()
 }
 
 /// The claim's own schedule, or else the cluster's.
