@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Real clients through the ingress of two servers: gRPC, HTTPS backends, ExternalName, sticky cookies and metrics.
-# As root, with Python's package grpcio.
+# As root, with Debian's python3-grpcio, which only the system's Python finds.
 #
 #   ingress_proxy.sh CORACLE
 set -euo pipefail
@@ -10,7 +10,7 @@ coracle=$(realpath "$1")
 # shellcheck source=tests/applications/cluster.sh
 . "$here/cluster.sh"
 diagnose() { kubectl get ingresses,services,pods; tail -n 15 "$work"/*.log; }
-python3 -c 'import grpc' || fail "install grpcio"
+/usr/bin/python3 -c 'import grpc' || fail "install python3-grpcio"
 
 NGINX=nginx.ingress.kubernetes.io
 # ask NODE NAME CURL-OPTION...
@@ -28,7 +28,7 @@ $NET.1 first.test
 $NET.2 second.test" > "$work/hosts"
 mount --bind "$work/hosts" /etc/hosts
 make_certificate front.test
-python3 "$here/grpc_echo.py" serve "$NET.254" "$work" > "$work/grpc.log" 2>&1 &
+/usr/bin/python3 "$here/grpc_echo.py" serve "$NET.254" "$work" > "$work/grpc.log" 2>&1 &
 openssl s_server -quiet -www -accept "$NET.254:8443" -cert "$work/tls.crt" -key "$work/tls.key" > "$work/https.log" 2>&1 &
 start_node 1 --ingress
 join_node 2 server --ingress
@@ -59,7 +59,7 @@ nsenter --net=/run/netns/node1 python3 -u -m http.server --directory "$work/host
 for node in 1 2; do
   for name in nas https inner; do eventually 60 shows '^HTTP/1.1 200' ask "$node" "$name"; done
   for name in first second; do eventually 60 shows '^508.*back to the ingress' ask "$node" "$name"; done
-  python3 "$here/grpc_echo.py" check "$NET.$node" "$work"
+  /usr/bin/python3 "$here/grpc_echo.py" check "$NET.$node" "$work"
 done
 echo "ok: gRPC, HTTPS backends and ExternalName"
 
