@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# SQLite on a local claim and PostgreSQL on a replicated one are backed up to SeaweedFS by S3 while they write. All boards are
+# SQLite on a local claim and PostgreSQL on a replicated one are backed up to MinIO by S3 while they write. All boards are
 # destroyed, the backup's hour passes, and the steps of docs/operate/restore.md#restore-the-cluster-from-a-snapshot bring both back. As root; needs micromamba.
 #
 #   backups.sh CORACLE
