@@ -23,10 +23,15 @@ write_to_node_red() {
 # Mosquitto's log is in a volume that only the image declares. It names each client.
 answers_log() { answers_mosquitto; }
 write_to_log() { publish --id "$1" -t ping -n; }
-marks_of_log() { compose exec -T mosquitto cat /mosquitto/log/mosquitto.log; }
+current_log() { compose exec -T mosquitto cat /mosquitto/log/mosquitto.log; }
+marks_of_log() {
+  find "$work/replaced" -name mosquitto.log -exec cat {} +
+  current_log
+}
 
 first_start() {
   make_project home
+  mkdir "$work/replaced"
   start_node 1 "${options[@]}"
   import_images 1
 
@@ -42,6 +47,11 @@ down_and_up() {
   compose down
   [ -z "$(pods '{.metadata.name}')" ] || fail "down has left pods"
   await_well
+  up
+  # As under Docker, a volume without a name starts afresh. The claim keeps the old one.
+  ! grep mark- <(current_log) || fail "the log has outlasted down"
+  compose stop
+  compose export replaced/1 "$work/replaced/1"
   up
   end_stage down
 }
