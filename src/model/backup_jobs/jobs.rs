@@ -21,8 +21,9 @@ const COMPARE_DISKS: [&str; 2] = [
 ];
 const CREATE: [&str; 3] = [REPOSITORY, "MAY_CREATE=yes", "open_repository"];
 const LIST: [&str; 2] = [REPOSITORY, include_str!("scripts/list.sh")];
-/// restic's exit code 10 means that there is no repository.
-const PROBE: [&str; 3] = [
+/// restic's exit code 10 means that there is no repository. A missing bucket counts as that only here, where it may be created.
+const PROBE: [&str; 4] = [
+    "NO_BUCKET_CODE=10",
     "trap '[ $? != 10 ] || { echo missing; exit 0; }' EXIT",
     REPOSITORY,
     include_str!("scripts/list.sh"),

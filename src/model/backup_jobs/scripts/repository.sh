@@ -2,7 +2,7 @@
 # Opens a repository. Nothing here takes a lock, so no lock can stop it.
 
 # Runs restic for at most $1 seconds. It would wait a quarter of an hour for a server that is away, that refuses the credentials
-# or that lacks the bucket. After such an answer its next message finds the pipe closed, which ends it. 10 means "no repository".
+# or that lacks the bucket. After such an answer its next message finds the pipe closed, which ends it.
 ask() {
   seconds=$1
   shift
@@ -13,7 +13,7 @@ ask() {
   } | while IFS= read -r line; do
     printf '%s\n' "$line" >&2
     case $line in
-      *retrying*bucket\ does\ not\ exist*) return 10 ;;
+      *bucket\ does\ not\ exist*) return "${NO_BUCKET_CODE:-1}" ;;
       *retrying*[Ss]ignature* | *retrying*[Aa]ccess\ [Kk]ey* | *retrying*[Aa]uthoriz* | *retrying*Forbidden* | *retrying*x509:*) break ;;
     esac
   done || return
