@@ -3,7 +3,6 @@
 use crate::lifecycle::{self, REPORT_TIMEOUT};
 use crate::project::{Project, label, name_of};
 use crate::tracker::Tracker;
-use crate::wait::{self, Goal};
 use crate::workload::{Container, State, Workload};
 use anyhow::ensure;
 use coracle_client::{ClientError, encode_segment};
@@ -59,7 +58,7 @@ impl Restart<'_> {
             lifecycle::ask_for_run(self.project, workload, self.run).await?;
             lifecycle::scale_up_stopped(self.project, &[workload.name()]).await?;
         }
-        wait::until(self.project, &[workload.name()], Goal::Started).await
+        Ok(())
     }
 
     /// Returns `false` if the workload needs new pods.

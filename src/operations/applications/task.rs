@@ -7,6 +7,7 @@ use crate::restart::Restart;
 use crate::rollouts::{self, Target};
 use crate::update::Update;
 use crate::wait::{self, Goal};
+use crate::workload::Workload;
 use coracle_client::Client;
 use coracle_orders::progress::Progress;
 use futures::future::{BoxFuture, try_join_all};
@@ -157,7 +158,9 @@ impl Task {
                 for workload in &workloads {
                     restarts.push(restart.workload(workload));
                 }
-                try_join_all(restarts).await.map(drop)
+                try_join_all(restarts).await?;
+                let names: Vec<&str> = workloads.iter().map(Workload::name).collect();
+                wait::until(project, &names, Goal::Started).await
             }
             Step::Remove(names) => {
                 let workloads = project.named(names).await?;
