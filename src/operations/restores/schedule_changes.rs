@@ -269,3 +269,66 @@ pub async fn find_own(objects: Objects<'_>, claim: &str) -> Result<Option<Value>
     );
     Ok(cron_job)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::body::Body;
+    use coracle_client::{Client, Transport};
+    use futures::future::{BoxFuture, ready};
+    use http::{Request, Response};
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    /// The leader has withdrawn its verdict at the second read.
+    struct Server {
+        first_annotations: Value,
+        was_read: AtomicBool,
+    }
+
+    impl Transport for Server {
+        fn call(
+            &self,
+            request: Request<Body>,
+        ) -> BoxFuture<'static, Result<Response<Body>, ClientError>> {
+            let mut response = Response::builder();
+            let mut annotations = json!({});
+            if !request.uri().path().contains("/cronjobs/") {
+                response = response.status(404);
+            } else if !self.was_read.swap(true, Ordering::Relaxed) {
+                annotations = self.first_annotations.clone();
+            }
+            annotations.set(BACKUP_OF, "data");
+
+            let container = json!({"env": [{"name": VOLUME, "value": "pv"}]});
+            let mut schedule = json!({"metadata": {"annotations": annotations}});
+            schedule.set(
+                JOB_SPEC,
+                json!({"template": {"spec": {"containers": [container]}}}),
+            );
+            let response = response.body(schedule.to_string().into()).unwrap();
+            Box::pin(ready(Ok(response)))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_takeover_is_awaited_until_the_leader_has_seen_it() {
+        let claim = json!({"metadata": {"name": "data"}, "spec": {"volumeName": "pv"}});
+        let taken_over = json!({BACKUP_WAITS: "inherited"});
+        let inherited = json!({BACKUP_WAITS: "inherited", BACKUP_INHERITED_FROM: "other"});
+
+        for (first_annotations, wait) in [(taken_over, None), (inherited, Some("inherited"))] {
+            let client = Client::new(Server {
+                first_annotations,
+                was_read: AtomicBool::new(false),
+            });
+            let objects = Objects {
+                client: &client,
+                namespace: "home",
+                notify: &|_| {},
+            };
+
+            let schedule = when_current(objects, &claim).await.unwrap();
+            assert_eq!(annotation(&schedule, BACKUP_WAITS), wait);
+        }
+    }
+}
