@@ -44,12 +44,14 @@ first_start() {
 }
 
 down_and_up() {
+  local log
   compose down
   [ -z "$(pods '{.metadata.name}')" ] || fail "down has left pods"
   await_well
   up
   # As under Docker, a volume without a name starts afresh. The claim keeps the old one.
-  ! grep mark- <(current_log) || fail "the log has outlasted down"
+  log=$(current_log)
+  [[ $log != *mark-* ]] || fail "the log has outlasted down"
   compose stop
   compose export replaced/1 "$work/replaced/1"
   up
