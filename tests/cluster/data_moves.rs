@@ -1,7 +1,9 @@
 //! A node's data directory moves, by the command and by hand, while a pod writes to a local and a replicated claim.
 
 use crate::common::host::{Need, require};
-use crate::common::{CommandResult, TestNode, eventually, power, run, seen, wait_for_output};
+use crate::common::{
+    CommandResult, TestNode, eventually, in_mount_namespace, power, run, seen, wait_for_output,
+};
 use crate::lab::Lab;
 use crate::services::clients::import_busybox;
 use std::collections::BTreeSet;
@@ -11,7 +13,9 @@ use std::process::{Command, Stdio};
 
 tests![
     the_command_loses_no_row_wherever_it_is_killed,
-    claims_follow_a_copy_that_was_made_while_their_pods_ran
+    // It renames a directory that has a mount.
+    claims_follow_a_copy_that_was_made_while_their_pods_ran =
+        || in_mount_namespace(claims_follow_a_copy_that_was_made_while_their_pods_ran),
 ];
 
 /// It goes on from the last row of each claim, and notes each synced one outside. So a lost row is noted twice.

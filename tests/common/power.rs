@@ -24,7 +24,7 @@ pub fn forget_memory(node: &TestNode) {
         }
         alive.is_empty()
     }));
-    let mounted = std::fs::read_to_string("/proc/self/mountinfo").expect("mountinfo");
+    let mounted = std::fs::read_to_string("/proc/thread-self/mountinfo").expect("mountinfo");
     let own = [node.run_dir(), node.data_dir()];
     let points = mounted.lines().filter_map(|line| line.split(' ').nth(4));
     for point in points.filter(|p| own.iter().any(|dir| Path::new(p).starts_with(dir))) {
