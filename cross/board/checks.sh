@@ -221,6 +221,7 @@ kill -9 $writer 2> /dev/null
 echo 0 > /proc/fs/nfsd/threads
 umount /proc/fs/nfsd
 find $share /tmp/media.yaml -xdev -type f -exec rm {} \;
+find $share -xdev -depth -exec rmdir {} \;
 passed "an event names the absent server, and the pod starts when it is back"
 }
 # In place of the demo: BOARD_WORD=nfs cross/board/test.sh
