@@ -56,7 +56,7 @@ for kind in sqlite postgres; do "$coracle" volume backup "data-$kind-0" > /dev/n
 "$coracle" status || true
 
 # Without the schedule, as in a cluster that has no snapshot, and without Coracle.
-"$coracle" volume restore copy --of data-postgres-0 "${place[@]}" --size 300Mi
+"$coracle" volume restore copy --of data-postgres-0 "${place[@]}" --size 300Mi --class coracle-local-path
 digests() { (cd "$1" && find . -type f -exec sha256sum {} + | sort && find . -printf '%p %U %m\n' | sort) | sha256sum; }
 restic --no-cache --repo "$repository/default/data-postgres-0" restore latest --tag consistent --target "$work/restored" > /dev/null
 [ "$(digests "$work/restored/data")" = "$(digests "$(echo "$work"/*/data/storage/*_next-volume-copy)")" ] || fail "restic restores other files"
