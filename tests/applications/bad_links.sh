@@ -11,7 +11,7 @@ coracle=$(realpath "$1") kind=$2 seconds=${3:-3600}
 . "$(dirname "$0")/cluster.sh"
 diagnose() { kubectl get nodes,pods -o wide; tail -n 25 "$work"/*.log; }
 ADDRESS=$NET.100
-MOMENT_SECONDS=5 HANG_SECONDS=90
+MOMENT_SECONDS=5
 
 # filter NODE RULE: replaces the rule for the packets that the node gets.
 filter() { in_node "$1" nft "add table ip bad; flush table ip bad; table ip bad { chain in { type filter hook prerouting priority -300; ${2:+$2;} }; }"; }
@@ -32,7 +32,7 @@ halves() {
   sleep 30
 }
 comes_and_goes() { unplug $((2 + RANDOM % 3)); sleep $((2 + RANDOM % 5)); }
-no_servers() { kill -STOP "${nodes[@]:1:3}"; sleep $HANG_SECONDS; kill -CONT "${nodes[@]:1:3}"; sleep 30; }
+no_servers() { kill -STOP "${nodes[@]:1:3}"; sleep 90; kill -CONT "${nodes[@]:1:3}"; sleep 30; }
 # Run it beside a compiler. It also fails if the webhook is called.
 calm() { sleep 10; }
 [ "$(type -t "$kind")" = function ] || fail "there is no kind $kind"
@@ -81,8 +81,5 @@ moved=$(pods | comm -13 - "$work/pods" | wc -l)
 echo "$kind, $rounds rounds: a node was avoided $(count 'its endpoints get no new') times and failed $(count 'the node has failed') times;" \
   "$moved of $(wc -l < "$work/pods") pods moved; at most $none s without an announcer, and $several s with two"
 [ "$moved" = 0 ] || fail "pods have moved"
-# The agent takes the address from a hung server, whose kernel answers too until the process goes on.
-several_max=$MOMENT_SECONDS
-[ "$kind" != no_servers ] || several_max=$((HANG_SECONDS + MOMENT_SECONDS))
-((none <= MOMENT_SECONDS && several <= several_max)) || fail "the address has not had one announcer"
+((none <= MOMENT_SECONDS && several <= MOMENT_SECONDS)) || fail "the address has not had one announcer"
 [ ! -s "$work/calls" ] || fail "$(cat "$work/calls")"
